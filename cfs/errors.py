@@ -65,11 +65,14 @@ class TooDeep(Refused):
 
 
 class NameInvalid(Refused):
-    """The path is the root, contains NUL, is not UTF-8, or has a component that is empty, `.`, `..` or > 255 bytes."""
+    """The path is invalid: it is the root, contains NUL, is not UTF-8, or has an invalid component.
+
+    A component is invalid if it is empty, `.`, `..`, or longer than 255 bytes.
+    """
 
 
 class NoSpace(Refused):
-    """The operation would exceed the limits on the tree or on leases (ENOSPC)."""
+    """The tree is full, or a limit on leases has been reached (ENOSPC)."""
 
 
 class StagingGone(Refused):
@@ -77,7 +80,10 @@ class StagingGone(Refused):
 
 
 class DiskFailed(Refused):
-    """This node or too many other nodes cannot write to disk: a disk is full, read-only, failing or hung (EIO)."""
+    """This node cannot write to its disk, or too many other nodes cannot write to theirs (EIO).
+
+    A disk may be full, read-only, failing or hung.
+    """
 
 
 class Denied(Refused):
@@ -85,10 +91,11 @@ class Denied(Refused):
 
 
 class Expired(OutcomeUnknown):
-    """This attempt was not applied, because the outcome of an earlier attempt may have been dropped.
+    """The store did not apply this attempt at an operation, because an earlier attempt may already have been applied.
 
-    The operation's `since` is either too far behind the log, or ahead of the log because it comes from a quarantined
-    history.
+    The store keeps only recent outcomes, so it may have dropped the outcome of that earlier attempt. This error occurs
+    if the log index in `Operation.since` is too old. It also occurs if that index comes from a quarantined history and
+    lies beyond the end of the log.
 
     never: True if this attempt certainly had no effect. If it was the first attempt, the operation was never applied.
     """

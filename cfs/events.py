@@ -26,14 +26,14 @@ class StoreSettings:
     deadline:                       seconds after which the outcome of a pending proposal is reported as unknown.
     max_pending, max_pending_bytes: limits on this node's pending proposals. Further proposals raise QueueFull.
     retain_bytes, retain_records:   limits on the applied log records that are kept in memory for absent members.
-    outcomes:                       the number of log indexes for which outcomes are kept. It must be the same on all
-                                    nodes, because it is part of the replicated state.
+    outcomes:                       how many recent log records have their outcomes kept. This must be the same on all
+                                    nodes, because the outcomes are part of the replicated state.
     local_mode:                     True in local mode, where this node continues alone even if other nodes hold the
                                     data (cfs/replication/leader_choice.py).
     absent:                         in local mode, the other configured nodes. They must be able to read the log when
                                     they return.
-    standalone:                     True if this host is not in a cluster, so former holders of its store no longer
-                                    count (cfs/replication/manual_recovery.py).
+    standalone:                     True if this host is not in a cluster. Nodes that used to hold copies of its store
+                                    then no longer count (cfs/replication/manual_recovery.py).
     """
 
     durable: bool = True
@@ -50,11 +50,11 @@ class StoreSettings:
 
 @dataclass(slots=True)
 class Claim:
-    """This node's claim of how much of the log is on its disk, to be sent with the ring's token.
+    """A report of how much of the log is on this node's disk. The report is sent with the ring's token.
 
-    value:   the last log index on disk + 1, or None for no claim.
-    writers: the other members whose writes this claim covers for the first time. These members need the claim before
-             the token arrives.
+    value:   one more than the last log index on disk, or None if this node claims nothing.
+    writers: the other members whose writes have reached this node's disk since the previous claim. They need the claim
+             immediately, without waiting for the token.
     """
 
     value: int | None
@@ -82,7 +82,7 @@ class TreeChanged:
     """A committed operation has changed the tree.
 
     index:    the operation's log index.
-    replaced: the entries that it changed or removed, as they were before.
+    replaced: the previous versions of the entries that the operation changed or removed.
     """
 
     index: int
@@ -94,7 +94,7 @@ class TreeChanged:
 class TreeReplaced:
     """A resync has replaced `replica.state` with a different tree. Watchers must start over.
 
-    revision, entries: the previous tree. The receiver of the event may empty `entries`.
+    revision, entries: the revision and entries of the previous tree. The event's receiver may empty `entries`.
     """
 
     reason: str
@@ -119,9 +119,10 @@ class ReadFailed:
 
 @dataclass(slots=True)
 class StatusChanged:
-    """The state, writability or reason in `status()` has changed, or the store's level has been raised.
+    """The store's state, its writability or its reason for refusing writes has changed (see `status()`).
 
-    With a quorum device, this event also reports a change in `Replica.device_stores()`.
+    This event also reports that the store's feature level has been raised. With a quorum device, it also reports a
+    change in `Replica.device_stores()`.
     """
 
 
@@ -134,10 +135,11 @@ class StoreStatus:
 
     state:        synced | syncing | damaged | disk_error.
     reason:       the reason for refusing writes, in one sentence; "" if they are accepted.
-    readable:     True if local reads are allowed. Otherwise, `unreadable` is the reason.
-    durable_on:   members with durable_revision on disk, sorted.
-    kind:         kind of the open primary: majority | narrow | forced; None if no primary is open on this node.
-    held_only_by: in a narrow or forced epoch, the members that have its writes.
+    readable:     True if local reads are allowed. Otherwise, `unreadable` gives the reason.
+    durable_on:   the members that have `durable_revision` on disk, sorted.
+    kind:         how the current epoch was opened for writes: majority | narrow | forced. None if the store is not
+                  open on this node.
+    held_only_by: the only members that have the current epoch's writes, if the epoch is narrow or forced.
     received:     bytes received so far in the current transfer; None if no transfer is in progress.
     """
 

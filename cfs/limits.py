@@ -25,7 +25,7 @@ DEVICE_LEVEL = 3  # the lowest level at which a quorum device decides between ha
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """The limits of one tree. `check` rejects values outside FLOORS..CEILINGS.
+    """The limits of one tree. `check` rejects values below FLOORS or above CEILINGS.
 
     file_bytes:                   size of one file.
     total_bytes:                  total size of all files.
@@ -35,11 +35,11 @@ class Limits:
                                   been idle longest is dropped.
     delete_entries:               number of entries that one recursive delete may remove. This bounds how long one
                                   operation blocks every node's event loop.
-    level:                        determines which operations and rules the log may contain from now on.
+    level:                        the feature level, which determines the operations and rules that the log may use.
 
     The level starts at 1, which every version of clusterd supports. When a node needs a higher level, a RAISE operation
-    in the log increases the level once all configured nodes are present and support the new one. This way, a cluster
-    can be upgraded node by node, and no node ever misinterprets the log.
+    in the log increases it. That happens only once all configured nodes are present and support the new level. This
+    way, a cluster can be upgraded node by node, and no node ever misinterprets the log.
     """
 
     file_bytes: int = 1 * MIB

@@ -1,18 +1,18 @@
 """Implements this node's copy of the store.
 
-Ring messages and disk answers go in; messages, disk requests and answers to callers come out.
-docs/internals/store-protocol.md
-specifies the messages and the rules, and explains why the rules are safe. The parts, in cfs/replication/:
-    ring_session.py   everything that belongs to one configuration
+The inputs are ring messages and disk answers. The outputs are ring messages, disk requests and answers to callers.
+docs/internals/store-protocol.md specifies the messages and the rules, and explains why the rules are safe.
+The components are in cfs/replication/:
+    ring_session.py   the state that lasts for one ring configuration
     primary.py        the state that all members of a configuration share
     catchup.py        transfers to members that lack the leader's state
     readiness.py      this node's reports about its own copy
     local_store.py    this node's tree and log
     pending.py        requests that are waiting for an answer
-    witness.py        the quorum device's part in it
-    replica_view.py   the methods that only show the state
+    witness.py        the rules for a quorum device
+    replica_view.py   read-only access to the replica's state
 
-Inputs arrive in ring order. After each one, `_update` does everything that has become possible. Long-running work is
+Inputs arrive in ring order. After each input, `_update` takes all actions that are now possible. Long-running work is
 done incrementally (`handle_timeout`).
 """
 
@@ -65,9 +65,9 @@ LEVEL_REFUSAL = (
 class Replica(ReplicaView):
     """This node's copy of the store.
 
-    state:  the tree, read-only. A resync that replaces the tree also replaces this object.
-    steady: True while the store is writable and only writes are in progress (see `RingSession.is_steady`). In this
-            state, proposals, claims and completed appends keep the flag set and skip all checks unrelated to writes.
+    state:  the tree, read-only. A resync that replaces the tree assigns a new object to this attribute.
+    steady: True while the store is writable and only writes are in progress (see `RingSession.is_steady`). Proposals,
+            members' progress reports and completed appends then take a fast path that skips unrelated checks.
     """
 
     name = "store"
@@ -115,7 +115,7 @@ class Replica(ReplicaView):
         self._last_summary = self._summary()
 
     def _start_session(self, primary: Primary, closed: bool = False) -> None:
-        """Start a session for a new configuration, and drop the state of the previous one."""
+        """Start a session for a new ring configuration, and drop the previous session's state."""
         events = [event for event in self._events if not isinstance(event, Claim)]  # unsent claims are void
         self._events.clear()
         self._events.extend(events)
@@ -130,13 +130,16 @@ class Replica(ReplicaView):
         self._now, self._idle, self._due_known, self.steady = now, False, False, False
 
     def _on_write_input(self, now: float) -> None:
-        """Record an input that only advances writes, and therefore keeps `steady` set unless the disk has hung."""
+        """Prepare to handle an input that belongs to a write.
+
+        Unlike `_on_input`, this keeps the fast path (`steady`) enabled, unless the disk has hung.
+        """
         self._now, self._idle, self._due_known = now, False, False
         if self.steady and self._store.durability.is_stalled(now):
             self.steady = False
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
-        """Handle a transitional or regular configuration, in sequence with the messages."""
+        """Handle a transitional or regular ring configuration. Call this in delivery order with the ring's messages."""
         self._on_input(now)
         if not change.regular:
             self._session.closed = True
@@ -153,19 +156,25 @@ class Replica(ReplicaView):
         self._update()
 
     def sync_state(self) -> bytes:
-        """Return the log's majority mark (see LogRank) for the barrier (cfs/replication/short_reports.py)."""
+        """Return how far this node's log extends, for the synchronization barrier to send to all members.
+
+        The value is the encoded `LogRank.majority`. See cfs/replication/short_reports.py.
+        """
         store = self._store
         is_certain = store.health is wire.Health.GOOD and not store.replacing
         return wire.encode_mark(store.log.rank().majority if is_certain else NO_MARK)
 
     def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
-        """Store the members' majority marks from the barrier, and send this node's report if it was held back."""
+        """Store how far each member's log extends (`LogRank.majority`), as reported in the synchronization barrier.
+
+        Then send this node's report for the leader election, if that report was postponed.
+        """
         self._on_input(now)
         self._session.shown_marks = read_marks(states)
         self._update()
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Handle one message. Messages after the transitional configuration are ignored."""
+        """Handle one ring message. Ignore it if it arrives between a transitional and a regular configuration."""
         self._on_write_input(now)
         session = self._session
         if session.closed:
@@ -185,7 +194,7 @@ class Replica(ReplicaView):
             self._update()
 
     def on_progress(self, values: dict[NodeId, int], now: float) -> None:
-        """Handle the members' claims on the current ring. A claim is the last log index on disk + 1."""
+        """Handle the members' reports of how much of the log is on their disks. Each value is the last index + 1."""
         self._on_write_input(now)
         primary = self._primary
         if self._session.closed or not primary.opened:
@@ -202,10 +211,10 @@ class Replica(ReplicaView):
             self._update()
 
     def set_quorate(self, quorate: bool, now: float, reason: str = "") -> None:
-        """Set the quorum service's verdict on the current configuration.
+        """Set whether this node is quorate in the current ring configuration.
 
-        Call this after each regular configuration, even if the verdict is unchanged, because the previous verdict no
-        longer counts. Also call it when the verdict's lease expires.
+        Call this after each regular configuration, even if the verdict is unchanged, because a verdict applies to only
+        one configuration. Also call it when the quorum lease expires.
 
         reason: the reason for the verdict, in one sentence.
         """
@@ -227,9 +236,9 @@ class Replica(ReplicaView):
     def set_device(self, configured: bool, now: float) -> None:
         """Set whether a quorum device with an arbiter host is configured.
 
-        If so, members with exactly half of the store's votes continue only with the arbiter's vote
+        If one is, a partition with exactly half of the store's votes can continue, but only with the arbiter's vote
         (docs/internals/store-protocol.md, "Half of the data"). This rule takes effect once every node supports
-        DEVICE_LEVEL (cfs/limits.py). Until then, such members never continue.
+        DEVICE_LEVEL (cfs/limits.py). Until then, such a partition can never continue.
         """
         self._on_input(now)
         configured = configured and not self.settings.local_mode
@@ -241,20 +250,21 @@ class Replica(ReplicaView):
         self._update()
 
     def set_device_vote(self, vote: DeviceVote, now: float, answer: WitnessAnswer | None = None) -> None:
-        """Set the arbiter's vote for the current ring, even if another member received it.
+        """Set the arbiter's vote for the current ring. The vote may have been received by another member.
 
-        Each new configuration resets the vote to NONE.
+        Each new ring configuration resets the vote to NONE.
 
-        answer: a witness's explanation. It is used only in messages and recoveries.
+        answer: the arbiter's explanation of its vote, if any. It is used only for error messages and manual recovery.
         """
         self._on_input(now)
         self._device.vote, self._device.answer = vote, answer
         self._update()
 
     def on_device_trouble(self, now: float) -> None:
-        """Handle a NACK from the arbiter, or the loss of the connection to it.
+        """Handle a NACK from the arbiter, or the loss of the connection to the arbiter.
 
-        Call this before passing on any later vote. An arbiter without a record may have voted for other nodes since.
+        Call this before passing any later vote to the replica. A stateless arbiter may have voted for other nodes in
+        between, and the replica must take that into account.
         """
         self._on_input(now)
         if self._device.unbroken:
@@ -263,7 +273,7 @@ class Replica(ReplicaView):
         self._update()
 
     def set_levels(self, levels: dict[NodeId, int], now: float) -> None:
-        """Set the highest level (cfs/limits.py) that each member of the current configuration supports."""
+        """Set the highest store feature level (cfs/limits.py) that each member of the current ring supports."""
         self._on_input(now)
         self._session.levels = levels
         old = [node for node, level in levels.items() if level < self.state.limits.level]
@@ -272,7 +282,7 @@ class Replica(ReplicaView):
         self._update()
 
     def request_level(self, level: int, now: float) -> None:
-        """Raise the store to this level as soon as every configured node is present and supports it."""
+        """Raise the store's feature level to `level` as soon as every configured node is present and supports it."""
         self._on_input(now)
         self._wanted_level = self._session.wanted_level = max(level, self._wanted_level)
         self._update()
@@ -290,11 +300,11 @@ class Replica(ReplicaView):
     def propose(self, operation: Operation, now: float, for_others: bool = False) -> None:
         """Propose an operation. An Outcome event follows within `settings.deadline` seconds.
 
-        Raises NoQuorum, DiskFailed, QueueFull, TooLarge or Refused if the operation has no effect and never will.
-        Raises Expired if this attempt has no effect, but the outcome of earlier attempts is unknown.
+        Raises NoQuorum, DiskFailed, QueueFull, TooLarge or Refused; all of these mean that the operation will never
+        take effect. Raises Expired if this attempt has no effect, but the outcome of earlier attempts is unknown.
 
-        for_others: propose the operation even if this node cannot write to its disk. The other nodes can apply it, but
-            this node cannot see the outcome.
+        for_others: True to propose the operation even if this node cannot write to its disk. The other nodes can apply
+            it, but this node cannot see the outcome.
         """
         self._on_write_input(now)
         if self.steady or not self.read_refusal():
@@ -320,13 +330,15 @@ class Replica(ReplicaView):
             self._session.send_proposal(pending)
 
     def request_recovery(self, now: float, recorded: RecoveryClaim | None = None, arbiter_lost: bool = False) -> None:
-        """Make this node's copy authoritative at an operator's request (cfs/replication/manual_recovery.py).
+        """Make this node's copy of the store authoritative at an operator's request.
 
-        This takes effect in the next configuration, which the caller must trigger. The recovery is aborted if other
-        nodes return in that configuration. Raises Refused or DiskFailed.
+        The recovery takes effect in the next ring configuration, which the caller must trigger. It is aborted if other
+        nodes rejoin in that configuration. See cfs/replication/manual_recovery.py.
 
-        recorded:     the claim that the arbiter has recorded. Required if a quorum device is configured.
-        arbiter_lost: True if the operator has confirmed that the arbiter and its record are lost for good.
+        Raises DiskFailed if this node cannot write to its disk, and Refused if a recovery is not allowed.
+
+        recorded:     the recovery claim that the arbiter has recorded. Required if a quorum device is configured.
+        arbiter_lost: True if the operator has confirmed that the arbiter and its record are permanently lost.
         """
         self._on_input(now)
         trouble = self.disk_trouble()
@@ -335,25 +347,25 @@ class Replica(ReplicaView):
         self._recovery.request(self._primary, recorded, arbiter_lost)
 
     def hold_checkpoints(self, held: bool) -> None:
-        """Postpone checkpoints while `held` is True, because the store's files are being read back."""
+        """Postpone checkpoints while `held` is True, so that the store's files can be verified."""
         self._store.held = held
 
     def repair(self, damage: str, now: float) -> None:
-        """Replace the store's damaged files with a copy from memory or, if that fails, from another member.
+        """Replace the store's damaged files with the copy in memory. If that fails, resync from another member.
 
         `damage_on_disk` becomes empty once the files are replaced. If it is still set and no repair is in progress,
         call this method again.
 
-        damage: what is wrong with the files, in one sentence.
+        damage: a one-sentence description of the damage.
         """
         self._on_input(now)
         self._store.repair(damage, now)
 
     def on_persisted(self, answers: Sequence[tuple[int, str | None]], now: float) -> None:
-        """Handle the disk's answers, each identified by its receipt.
+        """Handle the answers to disk requests. Each answer is a pair of the request's receipt number and an error.
 
-        Receipt 0 reports that the disk has failed or is working again. Answers are handled in batches, because
-        thousands may arrive at once after a pause.
+        An answer with receipt 0 reports that the disk has failed or is working again. Answers are handled in batches,
+        because thousands may arrive at once after a pause.
         """
         self._on_write_input(now)
         for receipt, error in answers:
@@ -435,7 +447,7 @@ class Replica(ReplicaView):
 
     @property
     def _busy(self) -> bool:
-        """True if there is incremental work to do."""
+        """True if long-running work, such as applying a backlog of log records, is waiting for its next step."""
         store = self._store
         return store.behind or store.has_garbage or self._session.busy
 
@@ -447,7 +459,7 @@ class Replica(ReplicaView):
         self._update()
 
     def _run_turn(self) -> None:
-        """Run one turn of the incremental work (cfs/turns.py)."""
+        """Run one step of the pending long-running work, such as applying a backlog of log records (cfs/turns.py)."""
         self._last_turn, store = self._now, self._store
         if store.has_garbage:
             store.free_garbage()
@@ -468,7 +480,7 @@ class Replica(ReplicaView):
         return request
 
     def take_loaded_changes(self) -> list[TreeChanged]:
-        """Remove and return the changes that were made to the tree while the log was loaded."""
+        """Return and clear the list of tree changes that were replayed from the log at startup."""
         changes, self._loaded_changes = self._loaded_changes, []
         return changes
 
@@ -490,7 +502,7 @@ class Replica(ReplicaView):
     # --- consequences --------------------------------------------------------------------------------------------
 
     def _update(self) -> None:
-        """Do everything that the last input has made possible."""
+        """Take all actions that are possible after the latest input, such as committing and applying records."""
         store, session = self._store, self._session
         if self.steady:
             session.update_writes(self._now)
@@ -509,7 +521,7 @@ class Replica(ReplicaView):
         self.steady = summary[:2] == ("synced", "") and not store.replacing and session.is_steady()
 
     def _on_applied(self, operation: Operation, applied: ApplyResult, index: int) -> None:
-        """Report an operation that has become visible on this node."""
+        """Emit the events for an operation that has just been applied to this node's tree."""
         if applied.changes:
             self._events.append(TreeChanged(index, applied.changes, applied.replaced))
         elif operation.kind is Kind.RAISE:
@@ -520,11 +532,11 @@ class Replica(ReplicaView):
     def _is_kept(self, index: int) -> bool:
         """Return False if the next leader election could discard the record at `index`.
 
-        Writes of a narrow epoch are committed only for its members. After a membership change, they are kept only if
-        the new leader has them.
+        Writes made without a data majority (in a narrow epoch) are committed only on the nodes that took part. After a
+        membership change, these writes survive only if the new leader has them.
         """
         return (self._primary.opened and self._session.catchup.caught_up) or not self.log.is_narrow(index)
 
     def _holders(self, index: int) -> tuple[NodeId, ...]:
-        """Return the nodes known to have the log up to `index` on disk. The index must be visible on this node."""
+        """Return the nodes known to have the log on disk up to `index`. This node must already have applied `index`."""
         return tuple(sorted({self.me} | self._primary.nodes_holding(index)))

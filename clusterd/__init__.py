@@ -8,7 +8,7 @@ __version__ = "0.3.0"
 def build() -> Literal["compiled", "interpreted"]:
     """Return `compiled` if this process uses the compiled cores (packaging/compile/), otherwise `interpreted`.
 
-    If the cores are loaded, this describes the loaded ones. Otherwise, it finds them without importing them.
+    If the cores have not been imported yet, they are located without being imported.
     """
     from importlib.util import find_spec
 

@@ -1,8 +1,12 @@
 """Implements the daemon's command line.
 
-Exit codes: 0 after leaving the ring, or if --check finds no error; 2 if the command line, the configuration or a key
-file is invalid, or a file needs `clusterctl recover`; 1 for any other error. Configuration errors are written to stderr
-as FILE:LINE: MESSAGE.
+Exit codes:
+
+    0  the daemon has left the ring, or --check has found no error
+    2  the command line, the configuration or a key file is invalid, or a file needs `clusterctl recover`
+    1  any other error
+
+Configuration errors are written to stderr as FILE:LINE: MESSAGE.
 """
 
 from __future__ import annotations
@@ -115,9 +119,9 @@ def command(**given: Any) -> int:
 
 
 def restore_interrupted_join(options: DaemonOptions, log: Log) -> bool:
-    """Restore the previous files if a join was interrupted while it was writing new ones.
+    """Restore this host's previous files if a join was interrupted while replacing them.
 
-    Return False if this host was not a node before the join, and therefore has no configuration to start with.
+    Return False if the daemon cannot start, because this host was not a node before the join and has no configuration.
     """
     if not (options.state / "before-joining").exists():
         return True
@@ -179,7 +183,7 @@ def run_alone(options: DaemonOptions, log: Log) -> int:
 
 
 def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
-    """Run the daemon until it stops, and return its exit code. The code is 2 if a restart would fail again."""
+    """Run the daemon until it stops, and return its exit code. Code 2 means that restarting would not help."""
     from cfs.io.database import StoreTooNew
     from clusterd.daemon.daemon import Daemon
     from clusterd.host.garbage_plan import GarbagePlan

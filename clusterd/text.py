@@ -20,12 +20,18 @@ def number_word(count: int) -> str:
 
 
 def plural(count: int, noun: str, nouns: str = "") -> str:
-    """Return a count with its noun, such as `1 vote` or `2 votes`. nouns: the plural, if it is irregular."""
+    """Return a count with its noun, such as `1 vote` or `2 votes`.
+
+    nouns: the plural form, if it is irregular.
+    """
     return f"{count} {noun if count == 1 else nouns or f'{noun}s'}"
 
 
 def join_names(names: Sequence[str], last: str = " and ", *, limit: int = 5, shown: int = 3) -> str:
-    """Return `n1, n2 and n3`. If there are more than `limit` names, list the first `shown` and count the rest."""
+    """Join names into a list such as `n1, n2 and n3`.
+
+    With more than `limit` names, only the first `shown` are listed, followed by the number of remaining names.
+    """
     if len(names) > limit:
         return f"{', '.join(names[:shown])} and {len(names) - shown} more"
     return last.join(filter(None, (", ".join(names[:-1]), *names[-1:])))
@@ -37,7 +43,10 @@ def join_first(items: Sequence[object], limit: int = 10) -> str:
 
 
 def label_list(noun: str, items: Sequence[object], limit: int = 10) -> str:
-    """Return `guest 100` or `guests 100, 101`. Long lists are shortened as in `join_first`."""
+    """Return a noun followed by a list of items, such as `guest 100` or `guests 100, 101`.
+
+    Long lists are shortened as in `join_first`.
+    """
     return f"{noun}{'s' * (len(items) != 1)} {join_first(items, limit)}"
 
 
@@ -47,7 +56,10 @@ def format_ids(numbers: Iterable[int], empty: str = "-") -> str:
 
 
 def format_size(count: float, smallest: str = "B") -> str:
-    """Format a number of bytes, for example as `812 B` or `1.2 KiB`. smallest: the name of the unit below KiB."""
+    """Format a number of bytes, for example as `812 B` or `1.2 KiB`.
+
+    smallest: the unit name to use for sizes below 1 KiB.
+    """
     for unit in (smallest, "KiB", "MiB", "GiB"):
         if abs(count) < 1024:
             return f"{count:.0f} {unit}" if unit == smallest else f"{count:.1f} {unit}"
@@ -73,7 +85,10 @@ def format_age(seconds: float) -> str:
 
 
 def format_duration(seconds: float, space: str = " ") -> str:
-    """Format a duration with its two largest units, such as `3 d 4 h`. space: separates a number from its unit."""
+    """Format a duration with its two largest units, such as `3 d 4 h`.
+
+    space: the separator between a number and its unit.
+    """
     parts, left = [], max(0, int(seconds))
     for unit, span in _TIME_UNITS:
         count, left = divmod(left, span)
@@ -102,7 +117,10 @@ def parse_seconds(text: str) -> float:
 
 
 def format_moment(then: float, clock: str = "%H:%M") -> str:
-    """Return a Unix time as `11:29`, with the date if it is not today's. clock: the format for today's times."""
+    """Format a Unix time as a local time such as `11:29`. Include the date unless it is today.
+
+    clock: the strftime format to use if the date is today.
+    """
     local = time.localtime(then)
     return time.strftime(clock if local[:3] == time.localtime()[:3] else "%Y-%m-%d %H:%M", local)
 

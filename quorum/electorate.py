@@ -1,24 +1,29 @@
 """Counts the members' votes and decides whether they are quorate. Recalculates on each event and has no clock.
 
 Each method in the section "events" corresponds to an event of corosync's votequorum. `_recalculate` and `_decide`
-calculate in the same order as votequorum. Invariant: the threshold is lowered only by an operator, a new configuration,
-a clean leave under allow_downscale, the end of the last-man-standing window, or, while this node is not quorate, the
-numbers reported by a quorate member.
+calculate in the same order as votequorum.
+
+Invariant: the quorum threshold is lowered only by:
+- an operator or a new configuration;
+- a clean leave under allow_downscale, or the end of the last-man-standing window;
+- a report from a quorate member, while this node is not quorate.
 
 Deliberate differences from votequorum:
 - Vote counts do not wrap at 8 bits.
-- The floor of allow_downscale also applies to expected votes, and only a quorate component lowers them.
-- The highest expected votes saved on disk apply only until a quorate member is reached.
-- A node added to the nodelist is not counted until it joins (`newcomer`).
-- The device's votes come only from the configuration, which changes on all members at once. They raise expected votes
-  only while the device votes. Otherwise, the last node could not be made quorate after the arbiter was lost too.
+- The lower limit of allow_downscale also applies to expected votes. Only a quorate partition lowers expected votes.
+- The highest expected votes saved on disk apply only until this node meets a quorate member.
+- A node added to the nodelist (the `newcomer`) is not included in expected votes until it joins.
+- The quorum device's votes come only from the configuration, which changes on all members at once. They raise expected
+  votes only while the device casts them. Otherwise, the last remaining node could not be made quorate once the arbiter
+  had failed too.
 
-Leaving out the newcomer is safe, because at most one listed node with one vote may be left out. With F votes in total,
-every node expects F or F-1, and every node in a component with the newcomer expects F. Two disjoint components would
-need F//2+1 and (F-1)//2+1 votes, which is F+1 in total and thus impossible. This argument does not hold if more than
-one vote is pending. In that case, all votes are counted at once. `expected` and `newcomer` must match, so they are
-always copied as a pair: to a node that adopts the expected votes of a quorate member, and to a node that was away while
-the configuration changed.
+Leaving out the newcomer is safe, because at most one vote is left out. With F votes in total, every node expects F or
+F-1, and every node in the newcomer's partition expects F. Two quorate partitions would need F//2+1 and (F-1)//2+1
+votes. That is F+1 votes in total, which is impossible. This argument does not hold if more than one vote is added, so
+in that case all new votes are expected immediately.
+
+The value of `expected` depends on `newcomer`, so a node always copies both from the same member. It does so when it
+adopts a quorate member's expected votes, and when it returns after missing a configuration change.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ from transport.ids import NodeId
 
 
 class Rule(Enum):
-    """The rule that decided the last verdict."""
+    """The rule that determined the last quorum decision."""
 
     VOTES = "votes"
     WAITING = "waiting for all nodes"
@@ -47,7 +52,7 @@ class Rule(Enum):
 
 
 class Electorate:
-    """A node's vote table and its verdict (`quorate`)."""
+    """One node's table of the members' votes, and the resulting quorum decision (`quorate`)."""
 
     def __init__(
         self, me: NodeId, options: QuorumOptions, saved: SavedState, name_of: Callable[[NodeId], str], log: Log
@@ -98,18 +103,21 @@ class Electorate:
 
     @property
     def counted(self) -> int:
-        """The number of members, plus one if the device votes for them."""
+        """The number of members, plus one if the quorum device votes for this ring."""
         return len(self.present) + self.device_casts
 
     @property
     def shared_by(self) -> NodeId:
-        """The lowest id of another member that shares the quorum device's vote with the whole ring, or 0."""
+        """The id of another member through which this ring has the quorum device's vote, or 0 if there is none.
+
+        If several members qualify, this is the lowest id.
+        """
         both = Flag.DEVICE_SHARED | Flag.DEVICE_CAST
         return min((n for n in self.present if n != self.me and self.rows[n].flags & both == both), default=0)
 
     @property
     def device_casts(self) -> bool:
-        """True if the device votes for this ring, either at this node or at a member that shares the vote."""
+        """True if this ring has the quorum device's vote, received either by this node or through another member."""
         return self.device.cast or bool(self.shared_by)
 
     @property
@@ -118,7 +126,7 @@ class Electorate:
         return self.device_votes if self.device_casts else 0
 
     def suffice_alone(self, members: Collection[NodeId]) -> bool:
-        """Return True if these nodes' own votes reach the current threshold, so that no device is needed."""
+        """Return True if the votes of `members` reach the current quorum threshold without the quorum device."""
         return sum(self._votes_of(node) for node in members) >= self.quorum
 
     @property
@@ -133,7 +141,10 @@ class Electorate:
 
     @property
     def by_special_rule(self) -> bool:
-        """True if the verdict relies on a special rule. Such a verdict holds only while all members answer."""
+        """True if a rule other than the vote count, such as the tie breaker, determined the quorum decision.
+
+        Such a decision is valid only while all members remain responsive.
+        """
         return self.rule is not Rule.VOTES
 
     @property
@@ -141,7 +152,7 @@ class Electorate:
         return SavedState(self.highest_expected, self.newcomer)
 
     def node_info(self, leaving: bool = False) -> NodeInfo:
-        """Return this node's own report."""
+        """Return the report that this node sends to the other members: its votes, expected votes and flags."""
         flags = self._own_flags() | (Flag.LEAVING if leaving else Flag.NONE)
         name = self.device.name if self.device.registered else ""
         return NodeInfo(self.own.votes, self.own.expected, flags, self.newcomer, self.device_votes, name)
@@ -159,7 +170,7 @@ class Electorate:
     # -- events ----------------------------------------------------------------------------------------------
 
     def on_membership(self, members: tuple[NodeId, ...]) -> bool:
-        """Start counting for a new membership. Return True if the last-man-standing window must be restarted."""
+        """Apply a membership change to the vote table. Return True if the last-man-standing window must restart."""
         if len(members) > 1:
             self._first = False
         left = [node for node in self.members if node not in members]
@@ -179,12 +190,11 @@ class Electorate:
     def count_reports(
         self, infos: dict[NodeId, NodeInfo], newest: Collection[NodeId] = (), ahead: bool = False
     ) -> None:
-        """Apply the reports of all members in order of node id, then decide whether they are quorate.
+        """Apply the vote reports of all members in order of node id, then decide whether the ring is quorate.
 
-        newest: the members that run the active configuration; empty means all of them. An older configuration may list
-                too few votes, so a report based on it neither makes a node quorate nor lowers the other members'
-                expected votes.
-        ahead:  this node runs a newer configuration that the others have not received. It keeps using its own
+        newest: the members that run the cluster's active configuration; empty means all members. The remaining members
+                may report too few votes, so their reports cannot grant quorum or lower expected votes.
+        ahead:  True if this node runs a newer configuration than the other members. This node keeps using its own
                 configuration, because absent nodes may be running it too.
         """
         newcomers = {info.newcomer for info in infos.values()} & set(self.members)
@@ -228,10 +238,10 @@ class Electorate:
         self._recalculate()
 
     def must_report(self, infos: dict[NodeId, NodeInfo], newest: Collection[NodeId]) -> bool:
-        """Return True if this node is quorate and must send another report after the barrier.
+        """Return True if this node must send a second vote report, to announce that it has become quorate.
 
-        Another report is necessary if a member that is not quorate has different expected votes or is waiting for all
-        nodes, because no report in this barrier contains this node's new verdict.
+        The first reports (`infos`) were sent before the quorum decision was made. A second one is needed if a
+        non-quorate member has different expected votes or is waiting for all nodes.
         """
         if not self.quorate or self._ahead or (newest and self.me not in newest):
             return False
@@ -247,18 +257,18 @@ class Electorate:
         return bool(own) and any(info.newcomer != own and info.expected > expected for info in infos)
 
     def _with_our_votes(self, node: NodeId, info: NodeInfo) -> NodeInfo:
-        """Correct a report based on an older configuration, using the votes in this node's configuration.
+        """Correct a member's vote report that is based on an older configuration than this node's.
 
-        The sender may be quorate but list fewer nodes.
+        The votes are taken from this node's configuration, because the sender may be quorate with a shorter nodelist.
         """
         votes = info.votes if node == self.me else self.options.votes.get(node, info.votes)
         return replace(info, votes=votes, expected=max(info.expected, self.own.expected), newcomer=self.newcomer)
 
     def _adopt_newer(self, others: list[NodeInfo]) -> None:
-        """Adopt the expected votes of a member with a newer configuration, preferably a quorate one.
+        """Adopt the expected votes of a member with a newer configuration, preferably a quorate member.
 
-        `newcomer` and the device's votes must match them, so they are copied too. Only a quorate member can lower
-        expected votes.
+        That member's `newcomer` and quorum device votes are copied too, because its expected votes depend on both. Only
+        a quorate member can lower this node's expected votes.
         """
         best = max(others, key=lambda info: (info.flags & Flag.QUORATE, info.expected, info.newcomer), default=None)
         self.quorate = False
@@ -270,7 +280,7 @@ class Electorate:
         self.own.expected, self.newcomer, self.device_votes = best.expected, best.newcomer, best.device_votes
 
     def on_node_info(self, node: NodeId, info: NodeInfo) -> None:
-        """Apply a member's report about itself and its device."""
+        """Apply a member's report of its votes, its expected votes and its quorum device."""
         if node in self._removed:
             return
         if self._ahead:
@@ -305,11 +315,12 @@ class Electorate:
         self._on_device_info(node, info)
 
     def on_expected(self, value: int, configured: bool = False) -> None:
-        """Set the expected votes of all members, and the floor for allow_downscale, to `value`.
+        """Set the expected votes of all members to `value`, as requested by an operator or a new configuration.
 
-        The value comes from an operator or from a new configuration.
+        `value` also becomes the lower limit for allow_downscale.
 
-        configured: a quorate cluster has agreed on `value`, so the highest expected votes seen no longer apply.
+        configured: True if a quorate cluster has agreed on `value`. In that case, `value` also replaces the highest
+                    expected votes recorded by expected_votes_tracking.
         """
         self.barrier = value
         self._set_expected_of_members(value)
@@ -331,10 +342,11 @@ class Electorate:
         self._recalculate()
 
     def on_removal(self) -> None:
-        """Require a majority of all configured votes, because another node has removed this one.
+        """Handle this node's removal from the cluster.
 
-        The other node continues without this one. If this node was quorate only because of an option or an operator's
-        override, it now waits for all nodes or for a quorate one.
+        The node that made the change is running without this one. This node therefore gives up quorum, unless a
+        majority of all configured votes is present. It then waits until all nodes are present or it meets a quorate
+        node.
         """
         if self.quorate and not self.has_majority:
             self.own.expected = max(self.own.expected, configured_expected(self.options, self.newcomer))
@@ -344,30 +356,31 @@ class Electorate:
     def set_abstaining(self, abstaining: bool) -> None:
         """Set whether this node gives up its quorum, so that the others can continue without it.
 
-        Afterwards, this node must not continue alone with outdated data, as two_node would allow. An arbiter prevents
-        that. Without one, this node waits for all nodes or for a quorate node.
+        While this node abstains, its data becomes outdated. It must therefore not regain quorum alone later, which
+        two_node would normally allow. An arbiter prevents that. Without an arbiter, this node waits until all nodes are
+        present or it meets a quorate node.
         """
         self._abstaining = abstaining
         self.waiting = self.waiting or not self.options.device_address
         self._recalculate()
 
     def on_window_end(self) -> None:
-        """Set expected votes to the votes present at the end of the last-man-standing window."""
+        """Lower expected votes to the votes present, because the last-man-standing window has ended."""
         if self.quorate and self.last_man_standing:
             voters = sum(votes > 0 for votes in self.present.values())
             self._recalculate(decrease=True, forced=voters + bool(self.device_votes))
 
     def recount(self) -> None:
-        """Recalculate after a change to this node's device vote or the configuration."""
+        """Recalculate quorum after the quorum device's vote or the configuration has changed."""
         self._recalculate()
 
     def configure(self, options: QuorumOptions, late: bool = False) -> int:
-        """Apply those keys of a new configuration that can change at runtime.
+        """Apply those settings of a new configuration that can change at runtime.
 
-        Return its expected votes if they differ from the current ones, otherwise 0. Nodes that are no longer listed
-        stop counting at once, before the ring without them forms. Otherwise, their votes would be expected forever.
+        Return the new expected votes, or 0 if they are unchanged. The votes of removed nodes stop counting at once,
+        even before those nodes leave the ring. Otherwise, their votes would remain in expected votes forever.
 
-        late: the other members already run this configuration and have reported which listed node is not counted yet.
+        late: True if the other members already run this configuration. `newcomer` is then taken from their reports.
         """
         newcomer = self.newcomer_after(options)
         expected = self.expected_votes_after(options, newcomer)
@@ -403,10 +416,10 @@ class Electorate:
         return expected
 
     def _first_votes(self, options: QuorumOptions) -> set[NodeId]:
-        """Count the votes that `options` gives to members that had none, and return those members.
+        """Start counting the votes of members whose configured votes rise from 0 under `options`.
 
-        Another member's report may already expect these votes, and may arrive before their owners' reports. Without
-        this step, the votes would be missing in the meantime.
+        Return those members. Their votes are counted before they report them, because another member may raise
+        expected votes first. Otherwise, the ring would be short of votes in the meantime.
         """
         found = {n for n in self.members if self.options.votes.get(n) == 0 and options.votes.get(n, 0)}
         for node in found & self.rows.keys():
@@ -414,10 +427,10 @@ class Electorate:
         return found
 
     def _drop_older_numbers(self) -> None:
-        """Replace the vote counts left over from an older configuration, after this node received a newer one late.
+        """Replace outdated vote counts after this node has caught up with a newer configuration.
 
-        Votes may have been removed in the meantime, so expected votes are capped at the listed votes. The cap is higher
-        if a quorate member with the newer configuration expects more, or if expected_votes_tracking has seen more.
+        Votes may have been removed, so expected votes are capped at the configured total. The cap is raised if an
+        up-to-date quorate member expects more, or if expected_votes_tracking has recorded more.
         """
         newer, self._newer = self._newer, frozenset()
         reported = [row.expected for node, row in self.rows.items() if node in newer and row.flags & Flag.QUORATE]
@@ -436,11 +449,12 @@ class Electorate:
         return max(self.options.configured_expected, configured_expected(replace(self.options, expected_votes=0), 0))
 
     def expected_votes_after(self, options: QuorumOptions, newcomer: NodeId) -> int:
-        """Return the new expected votes under `options`, with `newcomer` left out, or 0 if the number does not change.
+        """Return the expected votes that result from applying `options`, or 0 if they do not change.
 
-        Expected votes that were set by an operator, or raised by the votes present, stay the same as long as the
-        configured number does. They are lowered only to exclude votes that no longer exist. Removing a node never
-        raises them, except under expected_votes_tracking.
+        The vote of `newcomer` is not included. The current expected votes may differ from the configured value, for
+        example because an operator set them. They are kept as long as the configured value stays the same, except that
+        votes which no longer exist are subtracted. Removing a node never raises expected votes, unless
+        expected_votes_tracking is on.
         """
         wanted, before = configured_expected(options, newcomer), configured_expected(self.options, self.newcomer)
         if wanted != before:
@@ -450,7 +464,10 @@ class Electorate:
         return most if fewer and most < self.own.expected else 0
 
     def newcomer_after(self, options: QuorumOptions) -> NodeId:
-        """Return the listed node that need not be counted under `options` until it joins, or 0 if there is none."""
+        """Return the node that becomes the `newcomer` when `options` are applied, or 0 if there is none.
+
+        The newcomer is a newly added node whose vote is left out of expected votes until it joins.
+        """
         if self.own.expected >= configured_expected(options, 0):
             return 0
         added = options.votes.keys() - self.options.votes.keys() - set(self.members)
@@ -480,7 +497,7 @@ class Electorate:
         self.own.flags = self._own_flags()
 
     def _clear_newcomer_if_counted(self) -> None:
-        """Clear `newcomer` if its vote is already expected, regardless of which member saw it join."""
+        """Reset `newcomer` to 0 if expected votes already include the vote of that newly added node."""
         if self.newcomer in self.options.votes and self.own.expected >= configured_expected(self.options, 0):
             self.newcomer = 0
 
@@ -517,7 +534,10 @@ class Electorate:
         )
 
     def _master(self) -> NodeId:
-        """Return a member that holds the device's vote under master_wins, preferably this node, or 0 if none does."""
+        """Return a member that has the quorum device's vote and has enabled master_wins, or 0 if there is none.
+
+        This node is preferred if it qualifies. The result is always 0 if master_wins is disabled on this node.
+        """
         if not self.device.master_wins:
             return 0
         both = Flag.MASTER_WINS | Flag.DEVICE_CAST
@@ -541,7 +561,7 @@ class Electorate:
                 row.expected = value
 
     def _on_clean_leave(self, node: NodeId) -> None:
-        """Lower expected votes after a clean leave, if this component is quorate and allow_downscale is set."""
+        """Lower expected votes after a clean leave, if this partition is quorate and allow_downscale is set."""
         remaining = max(self.barrier, sum(self.present.values()))
         if self.quorate and self.options.allow_downscale and remaining < self.most_expected:
             self._log.info(
@@ -569,7 +589,7 @@ class Electorate:
         self.own.expected, self.newcomer = risen, 0
 
     def _expected_with_newcomer(self, expected: int, newcomer: NodeId) -> int:
-        """Return expected votes including the newcomer's vote, up to the number configured for all nodes."""
+        """Return `expected` plus the vote of the newly added node. The addition stops at the configured total."""
         if self.options.expected_votes:
             return expected
         wanted = expected + self.options.votes.get(newcomer, 0)

@@ -1,4 +1,4 @@
-"""Defines the events and the status of the quorum core, and the state it keeps on disk."""
+"""Defines the quorum core's events, its status, and the state that it keeps on disk."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from transport.ids import NodeId, RingId
 class SavedState:
     """The quorum state that survives a restart. The defaults are those of a node that has never run.
 
-    highest_expected: the highest expected votes ever seen (expected_votes_tracking), or 0 without that option.
-    newcomer:         a node that was added to the nodelist and is not counted because it has not joined yet, or 0 if
-                      there is none.
-    lost:             the saved state is unreadable. This flag itself is never saved.
+    highest_expected: the highest number of expected votes ever seen; 0 unless expected_votes_tracking is in effect.
+    newcomer:         the id of a node that was added to the nodelist but has not joined yet, or 0 if there is none.
+                      Its votes are not expected until it joins.
+    lost:             True if the state file was unreadable. This flag is never saved.
     """
 
     highest_expected: int = 0
@@ -63,16 +63,17 @@ class Verdict:
 
 @dataclass(frozen=True, slots=True)
 class QuorumStatus:
-    """The current quorum numbers for status output.
+    """The current quorum state, for status output.
 
-    verdict:         the last verdict reported; not quorate before the first one.
-    votes:           node id -> votes of the members.
-    waiting_for_all: this node is currently waiting for all nodes, whether or not wait_for_all is set.
-    newcomer:        a listed node that does not count until it joins, or 0 if there is none.
+    verdict:         the last verdict reported. Before the first report, this is a non-quorate verdict.
+    votes:           the votes of each member, by node id.
+    waiting_for_all: True if this node is currently waiting for all nodes, whether or not wait_for_all is set.
+    newcomer:        the id of a node in the nodelist that does not count until it joins, or 0 if there is none.
     device:          the name of the quorum device, or "" if there is none.
-    device_casts:    the device votes for this node.
-    device_counts:   the device's votes count here, because it votes for this node or a member that shares its vote.
-    device_flags:    the flags that each member has reported about its device.
+    device_casts:    True if the device votes for this node.
+    device_counts:   True if the device's votes count for this node. They do if the device votes for this node, or for
+                     a member that shares the vote with the ring.
+    device_flags:    the flags that each member has reported about its quorum device.
     """
 
     verdict: Verdict

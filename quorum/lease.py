@@ -1,15 +1,16 @@
-"""Limits how long a "quorate" verdict stays valid without new answers from other members.
+"""Limits how long a node stays quorate without new answers from other members (docs/reference/guarantees.md, Q4).
 
-See docs/reference/guarantees.md, Q4.
+t_excl is the minimum time that a member waits before it excludes a silent node from the ring. A *beat* is a peer's
+answer, in the current ring, to a message that this node sent at `sent_at`. That peer will not install a ring without
+this node before sent_at + t_excl.
 
-A beat means that a peer has answered, in the current ring, a message that this node sent at `sent_at`. Such a peer
-installs no ring without this node before sent_at + t_excl. The lease therefore ends at t0 + 0.8 * t_excl, where t0 is
-the latest time such that enough members have answered a message sent at t0 or later. A verdict based on a special rule
-(tie breaker, master_wins) needs answers from all members. If this node's own votes suffice, the lease never ends.
+The lease therefore ends at t0 + 0.8 * t_excl. t0 is the latest time such that enough members have answered a message
+sent at or after t0. If quorum depends on the tie breaker or master_wins, all members must answer. If this node's own
+votes suffice, the lease never ends.
 
-If the members' votes suffice only with those of the quorum device, all members must answer as well. A member that forms
-a ring without this node therefore proves to the arbiter that this node no longer counts the device's votes. Such a
-verdict also ends when the arbiter's vote expires.
+All members must also answer if quorum depends on the quorum device's votes. So by the time any member forms a ring
+without this node, this node has stopped counting the device's votes. The arbiter relies on that. Such a lease also ends
+when the arbiter's vote expires.
 
 Times are CLOCK_BOOTTIME seconds. Beats from an older ring never count: call `clear` for each new ring.
 """
@@ -29,10 +30,10 @@ until subscribers are notified."""
 
 @dataclass(slots=True)
 class VerdictLease:
-    """Tracks the lease on this node's quorum verdict.
+    """Tracks the quorum lease, which limits how long this node stays quorate without answers from other members.
 
-    t_excl: as in QuorumOptions, in seconds.
-    own, others, needed, device_until: as last passed to `set_requirement`.
+    t_excl: the minimum time before a silent node is excluded from the ring, in seconds (see QuorumOptions).
+    own, others, needed, device_until: the values last passed to `set_requirement`.
     """
 
     t_excl: float
@@ -45,7 +46,7 @@ class VerdictLease:
 
     @property
     def length(self) -> float:
-        """The duration of a lease in seconds, starting at t0."""
+        """The lease duration in seconds, counted from the time this node sent the message that a peer answered."""
         return SHARE * self.t_excl
 
     @property
@@ -54,34 +55,37 @@ class VerdictLease:
         return not self.others if self._everyone else self.own >= self.needed
 
     def clear(self) -> None:
-        """Discard all beats, because a new ring has formed."""
+        """Discard the recorded answers of all peers, because a new ring has formed."""
         self._beats.clear()
 
     def set_requirement(
         self, own: int, others: dict[NodeId, int], needed: int, everyone: bool, device_until: float | None = None
     ) -> None:
-        """Set the votes that must stay reachable.
+        """Set how many votes must stay reachable for the lease to continue.
 
-        own, others:  the votes of this node and of the other members, without the device's.
+        own, others:  the votes of this node and of the other members, excluding the quorum device's votes.
         needed:       the votes needed for quorum.
         everyone:     True if all members must answer, regardless of votes.
-        device_until: when the device's vote expires; None if the device does not vote for this ring.
+        device_until: the time at which the device's vote expires; None if the device does not vote for this ring.
         """
         self.own, self.others, self.needed, self._everyone = own, others, needed, everyone
         self.device_until = device_until
 
     def drop_device_vote(self) -> None:
-        """End the part of the lease that relies on the device's vote."""
+        """Treat the quorum device's vote as expired, so that the lease can no longer rely on it."""
         if self.device_until is not None:
             self.device_until = -math.inf
 
     def beat(self, peer: NodeId, sent_at: float) -> None:
-        """Record that `peer` answered, in this ring, a message sent at `sent_at`."""
+        """Record that `peer` has answered a message that this node sent in the current ring at time `sent_at`."""
         if sent_at > self._beats.get(peer, -math.inf):
             self._beats[peer] = sent_at
 
     def ends_at(self, now: float) -> float:
-        """Return when the lease ends: infinity if no other node is needed, minus infinity if too few have answered."""
+        """Return the time at which the lease ends.
+
+        Return infinity if no other node is needed, and minus infinity if too few members have answered.
+        """
         end = -math.inf if self._everyone else self._end_by_votes(now)
         if self._everyone or self.device_until is not None:
             until = math.inf if self.device_until is None else self.device_until
@@ -105,13 +109,14 @@ class VerdictLease:
         return min(min(self._beats.get(peer, -math.inf) for peer in self.others), now) + self.length
 
     def all_answer(self, peers: Iterable[NodeId], now: float) -> bool:
-        """Return True if all these peers have answered so recently that none can have formed a ring without us."""
+        """Return True if all `peers` answered so recently that none can have formed a ring without this node."""
         return all(now < self._beats.get(peer, -math.inf) + self.length for peer in peers)
 
     def silent_members(self, now: float) -> tuple[list[NodeId], float | None]:
-        """Return the members whose last beat is too old or missing, and the age of the newest of these beats.
+        """Return the members that have not answered within the lease duration, and how long they have been silent.
 
-        The age is in seconds, or None if none of these members has answered in this ring.
+        The silence is measured in seconds since the most recent answer from any of these members. It is None if none of
+        them has answered in this ring.
         """
         nodes = [n for n in sorted(self.others) if self._beats.get(n, -math.inf) + self.length <= now]
         last = max((self._beats[n] for n in nodes if n in self._beats), default=None)

@@ -1,10 +1,10 @@
 """Encodes the messages that the quorum service sends on the ring.
 
-Every message starts with a version and a kind, u8 each; integers are big-endian. At the barrier, each member's state is
-one NodeInfo. The content is based on votequorum's messages, but the layout is different.
+Every message starts with a u8 version and a u8 kind. Integers are big-endian. During the synchronization barrier, each
+member sends its state as one NodeInfo. The content is based on votequorum's messages, but the layout is different.
 
     1 NodeInfo       u32 votes, u32 expected, u16 flags, u16 newcomer, u32 device votes, text device name;
-                     with DEVICE_SHARED also the ring: u64 seq, u16 representative, u32 incarnation
+                     if DEVICE_SHARED is set, the ring id follows: u64 seq, u16 representative, u32 incarnation
     2 SetExpected    u32 value
     3 SetVotes       u16 node, u32 value
     4 CancelWait     no fields
@@ -27,11 +27,12 @@ _NODE_INFO, _SET_EXPECTED, _SET_VOTES, _CANCEL_WAIT, _CONFIGURED = 1, 2, 3, 4, 5
 
 
 class Flag(IntFlag):
-    """Flags in a node's report.
+    """The flags in a node's quorum report (NodeInfo).
 
-    WAITING: the node is waiting for all nodes (votequorum's wait_for_all_status).
-    FIRST:   the node has been alone since it started.
-    DEVICE_SHARED: the device's vote at this node counts for all members of its ring. Older versions ignore this flag.
+    WAITING:       the node is waiting for all nodes (votequorum's wait_for_all_status).
+    FIRST:         the node has been alone since it started.
+    DEVICE_SHARED: the node has received the quorum device's vote, and that vote counts for all members of its ring.
+                   Older versions ignore this flag.
     """
 
     NONE = 0
@@ -48,11 +49,11 @@ class Flag(IntFlag):
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """A node's report about itself.
+    """A node's report of its own votes and quorum state.
 
-    newcomer:     the listed node that the sender does not count because it has never joined, or 0 if there is none.
-    device_votes: the votes of the quorum device, or 0 without a device.
-    device_name:  "" while no device is registered at the sender.
+    newcomer:     the id of a configured node that the sender does not count because it has never joined; 0 if none.
+    device_votes: the votes of the quorum device, or 0 if there is no device.
+    device_name:  the name of the quorum device; "" while no device is registered on the sender.
     device_ring:  the ring whose members share the device's vote (DEVICE_SHARED).
     """
 
@@ -87,7 +88,7 @@ class CancelWait:
 
 @dataclass(frozen=True, slots=True)
 class Configured:
-    """An announcement that the sender has a new configuration, or that the absent nodes are permanently lost.
+    """Announces new vote counts after the sender's configuration has changed, or after nodes were declared lost.
 
     value: the new expected votes, or 0 if unchanged.
     votes: the sender's own votes.

@@ -28,10 +28,10 @@ class Row:
 
 @dataclass(slots=True)
 class Device:
-    """This node's quorum device, as its client last reported it.
+    """The state of this node's quorum device, as last reported by the device's client.
 
-    shared:   the arbiter gave its vote to the whole ring, so the vote counts for all members.
-    external: another program casts the vote, and does not report when the arbiter last answered.
+    shared:   True if the arbiter voted for the whole ring, so that the vote counts for all members.
+    external: True if another program casts the vote. That program does not report when the arbiter last answered.
     """
 
     registered: bool = False

@@ -1,11 +1,11 @@
-"""Holds the quorum section of corosync.conf as one value, and rejects invalid combinations of its keys.
+"""Represents the quorum section of corosync.conf, and rejects invalid combinations of its keys.
 
 Source: votequorum(5). Deliberate differences:
-- Options that votequorum disables at runtime with a log line are configuration errors here.
-- two_node requires exactly two listed nodes.
-- A quorum device may be configured for a single node, because nodes come and go beside it.
-- Vote counts do not wrap, and their sum has a limit. votequorum keeps the threshold in eight bits, so above 255 votes
-  two components can be quorate.
+- Where votequorum only logs a message and disables an option, clusterd reports a configuration error.
+- two_node requires exactly two nodes in the nodelist.
+- A quorum device may be configured for a single node, because nodes can be added and removed while the device remains.
+- Vote counts do not wrap around, and their sum is limited. votequorum stores the threshold in eight bits, so with more
+  than 255 votes, two partitions can be quorate at once.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ MAX_VOTES = 1_000_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QuorumOptions:
-    """The quorum section, the votes of the nodelist, and the token timeout. Times are in seconds.
+    """The quorum section of corosync.conf, the nodes' votes, and the token timeout. Times are in seconds.
 
-    votes:               node id -> quorum_votes of every listed node.
-    expected_votes:      0 = not set, which means the sum of the nodelist's and the device's votes.
-    wait_for_all:        None = not set, which means the value of two_node.
+    votes:               the quorum_votes of every node in the nodelist, by node id.
+    expected_votes:      0 if not set. The default is the sum of the nodes' votes and the device's votes.
+    wait_for_all:        None if not set. The default is the value of two_node.
     auto_tie_breaker:    "" (off), "lowest", "highest", or the node ids in order of preference.
-    device:              a quorum device is configured.
+    device:              True if a quorum device is configured.
     device_address:      HOST:PORT of the device's arbiter, or "" if it has none.
-    device_votes:        None = not set, which means the number of nodes minus one.
-    device_timeout:      the device's vote is dropped after this time without a report from it.
-    device_sync_timeout: how long the barrier waits for the device's vote after a membership change.
-    master_wins:         a member with the device's vote makes its whole component quorate.
-    forced:              only this node counts, as requested with `clusterd --local`; not a key of corosync.conf.
-    t_excl:              the minimum time between a node's last answer and its exclusion from the ring. A lease lasts
-                         0.8 of that time.
+    device_votes:        None if not set. The default is the number of nodes minus one.
+    device_timeout:      how long the device's vote lasts without a new report from the device.
+    device_sync_timeout: how long the synchronization barrier waits for the device's vote after a membership change.
+    master_wins:         True if a member with the device's vote makes its whole partition quorate.
+    forced:              True if only this node's vote counts (`clusterd --local`). This is not a key of corosync.conf.
+    t_excl:              the minimum time between a node's last answer and its exclusion from the ring. The quorum lease
+                         lasts 0.8 times as long.
     """
 
     votes: Mapping[NodeId, int] = field(default_factory=dict)
@@ -76,19 +76,19 @@ class QuorumOptions:
 
     @property
     def configured_expected(self) -> int:
-        """expected_votes, or the sum of all votes if it is not set."""
+        """The value of expected_votes if that key is set; otherwise, the sum of all votes."""
         return self.expected_votes or sum(self.votes.values()) + self.votes_of_device
 
 
 def configured_expected(options: QuorumOptions, newcomer: NodeId) -> int:
-    """Return expected_votes if it is set, otherwise the sum of all votes except the newcomer's."""
+    """Return expected_votes if it is set; otherwise, the sum of all votes except those of the node `newcomer`."""
     if options.expected_votes:
         return options.expected_votes
     return options.configured_expected - options.votes.get(newcomer, 0)
 
 
 def runtime_options(old: QuorumOptions, new: QuorumOptions, waits_for_all: bool) -> QuorumOptions:
-    """Return `new`, but keep the values from `old` for all keys that are read only at startup."""
+    """Return the `new` options, except that keys that take effect only at startup keep their `old` values."""
     return replace(
         new,
         wait_for_all=waits_for_all,
@@ -101,9 +101,9 @@ def runtime_options(old: QuorumOptions, new: QuorumOptions, waits_for_all: bool)
 
 
 def check(options: QuorumOptions) -> list[tuple[str, str]]:
-    """Return the errors in `options` as (key, sentence) pairs.
+    """Return the errors in `options` as (key, message) pairs.
 
-    The key is in the quorum section, or "" if the error does not belong to a single key there.
+    Each key names the offending setting in the quorum section. It is "" if no single setting there is at fault.
     """
     parts = (_numbers, _unreachable, _two_node, _tie_breaker, _device, _window)
     return [found for part in parts for found in part(options)]

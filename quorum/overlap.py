@@ -1,21 +1,22 @@
 """Checks that every majority under one configuration shares a node with every majority under the next.
 
-A change becomes active once the last member agrees. A node that is cut off just before this point keeps running the old
-configuration, as do absent nodes. The others run the new one. If every old majority shares a node with every new
-majority, at most one of these partitions is quorate (docs/reference/guarantees.md, Q1). That always holds if one node
-gains or loses one vote. It does not hold if two of five nodes are removed: {1,2} is a majority of the new {1,2,3}, and
-{3,4,5} is a majority of the old five.
+A configuration change becomes active once the last member agrees. Absent nodes keep running the old configuration, and
+so does a node that is cut off just before that moment. The other nodes run the new one. If every old majority shares a
+node with every new majority, at most one of these partitions is quorate (docs/reference/guarantees.md, Q1).
+
+That condition always holds if one node gains or loses one vote. It does not hold if two of five nodes are removed.
+{1,2} is a majority of the new cluster {1,2,3}, while {3,4,5} is a majority of the old five nodes.
 
 The quorum device counts as a voter, because its arbiter votes for one partition at a time. A device at another address
-is a different voter. However, two majorities that share only the device may have different data. The arbiter stops half
-of the nodes from continuing without the newest writes, but it does not stop more than half. Nodes' votes may therefore
-change only while the device has no votes.
+is a different voter. However, two majorities that share only the device may have different data. The arbiter refuses a
+partition with exactly half of the nodes if it lacks the newest writes, but does not refuse a larger partition. The
+nodes' votes may therefore change only while the device has no votes.
 
-As an exception, the last remaining node with votes may remove the others. No other node can use the new configuration,
-and the arbiter knows that this node has the newest writes.
+There is one exception: if only one node with votes is present, it may remove the others. No other node can use the new
+configuration, and the arbiter has recorded that this node has the newest writes.
 
-Only configured votes are compared. Runtime changes by an operator, last_man_standing, a clean leave or a tie
-breaker give no such guarantee anyway, nor do expected votes below the sum of all votes (docs/reference/quorum.md).
+Only configured votes are compared. The guarantee does not cover an operator's runtime changes, last_man_standing, clean
+leaves, tie breakers, or expected votes below the sum of all votes (docs/reference/quorum.md).
 """
 
 from __future__ import annotations
@@ -50,9 +51,9 @@ The limit can be exceeded only with more than MOST_SUMS votes that are distribut
 class VotingNodes:
     """The voting nodes of a configuration.
 
-    expected:         the sum of all votes, or the configured expected votes.
-    newcomer:         a listed node whose votes are not expected until it joins, or 0 if there is none.
-    expected_without: expected votes without the newcomer.
+    expected:         the configured expected votes; by default, the sum of all votes.
+    newcomer:         the id of a configured node whose votes are not expected until it joins, or 0 if there is none.
+    expected_without: the expected votes while the newcomer has not joined.
     """
 
     votes: Mapping[NodeId, int]
@@ -62,7 +63,7 @@ class VotingNodes:
 
     @property
     def ways(self) -> tuple[tuple[int, NodeId], ...]:
-        """The ways to reach a majority: votes needed, and the node that must be absent (0 for none)."""
+        """The ways to form a majority, as pairs of the votes needed and a node that must be absent (0 if none)."""
         of_all = (self.expected // 2 + 1, 0)
         return (of_all, (self.expected_without // 2 + 1, self.newcomer)) if self.newcomer else (of_all,)
 
@@ -73,7 +74,10 @@ class VotingNodes:
 
 
 def voters(options: QuorumOptions, newcomer: NodeId, device: NodeId = DEVICE) -> VotingNodes:
-    """Return the voters of a configuration. device: the id that stands for the quorum device."""
+    """Return the voting nodes of a configuration.
+
+    device: the node id that represents the quorum device in the result.
+    """
     votes = {**options.votes, device: options.votes_of_device} if options.votes_of_device else options.votes
     return VotingNodes(votes, configured_expected(options, 0), newcomer, configured_expected(options, newcomer))
 
@@ -81,13 +85,14 @@ def voters(options: QuorumOptions, newcomer: NodeId, device: NodeId = DEVICE) ->
 def objection(
     present: QuorumOptions, newcomer: NodeId, then: QuorumOptions, then_newcomer: NodeId, members: Collection[NodeId]
 ) -> str:
-    """Return why `present` cannot safely be replaced with `then` in one step, or "" if it can.
+    """Return the reason a one-step change of the quorum options is unsafe, or "" if it is safe.
 
-    members:                 the members of the ring that makes the change, including DEVICE if it votes for them.
+    present, then:           the options before and after the change.
     newcomer, then_newcomer: the node whose votes are not expected until it joins, before and after the change.
+    members:                 the members of the ring that makes the change, including DEVICE if it votes for them.
 
-    The change is allowed if two partitions could be quorate at the same time anyway. That is the case if either
-    configuration by itself permits two quorums, or if the members are not a majority under `present`.
+    Also return "" if split brain is possible regardless of the change. That is the case if either configuration
+    permits two quorate partitions, or if `members` is not a majority under `present`.
     """
     moved = present.device_address != then.device_address
     old, new = voters(present, newcomer), voters(then, then_newcomer, _OTHER_DEVICE if moved else DEVICE)
@@ -107,7 +112,7 @@ def is_too_much(objections: Iterable[str]) -> bool:
 
 
 def _keeps_data(present: QuorumOptions, then: QuorumOptions, new: VotingNodes, members: Collection[NodeId]) -> bool:
-    """Return True if no partition can continue under the new options (`then`) without the newest writes."""
+    """Return True if, under the new options (`then`), only a partition that has the newest writes can continue."""
     if not (present.votes_of_device or then.votes_of_device) or _nodes(present) == _nodes(then):
         return True
     last = [node for node in members if present.votes.get(node, 0)]
@@ -131,7 +136,7 @@ def must_meet(one: VotingNodes, other: VotingNodes) -> bool:
 
 
 def _can_be_split(pairs: Sequence[tuple[int, int]], needed: int, other_needed: int) -> bool:
-    """Return True if the nodes can be split into two parts that each have the votes they need.
+    """Return True if the nodes can be split into two disjoint majorities, one for each of two configurations.
 
     pairs: the votes of each node in the first and in the second configuration.
     """

@@ -21,7 +21,7 @@ EXTERNAL_VOTE = "the vote of corosync-qdevice is needed, which counts only for p
 
 
 def flags(electorate: Electorate, quorate: bool) -> tuple[str, ...]:
-    """Return votequorum's flags. The option flags are those of this node."""
+    """Return the names of votequorum's flags that are set. Flags for options reflect this node's own options."""
     options = electorate.options
     flags_set = (
         (options.two_node, "2Node"),
@@ -37,9 +37,9 @@ def flags(electorate: Electorate, quorate: bool) -> tuple[str, ...]:
 
 
 def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[NodeId], str]) -> str:
-    """Return the sentence that explains a verdict based on votes.
+    """Return a sentence that explains the quorum verdict in terms of the votes present and needed.
 
-    device_due: the device has not voted in this ring yet.
+    device_due: True if the quorum device has not voted in this ring yet.
     """
     present, expected = electorate.total, electorate.most_expected
     if electorate.options.forced:
@@ -63,14 +63,17 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
 
 
 def refusal_reason(verdict: Verdict) -> str:
-    """Return the reason for refusing a write. If enough votes are present, also state how many are needed."""
+    """Return the message for a write that is refused because of this quorum verdict.
+
+    If the node is not quorate even though enough votes are present, the message also states how many are needed.
+    """
     if verdict.quorate or verdict.total < verdict.quorum or verdict.gives_way:
         return verdict.reason
     return f"{verdict.reason}; {verdict.quorum} of {verdict.expected} votes needed"
 
 
 def lease_reason(lease: VerdictLease, ring_id: RingId, name_of: Callable[[NodeId], str], now: float) -> str:
-    """Return the sentence for a verdict whose lease has expired or has not been confirmed yet."""
+    """Return a sentence explaining that the quorum lease has expired or has not been confirmed yet."""
     nodes, age = lease.silent_members(now)
     names = ", ".join(name_of(node) for node in nodes[:_NAMED])
     if len(nodes) > _NAMED:

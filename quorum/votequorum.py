@@ -1,12 +1,12 @@
-"""Decides whether this node may act, by passing ring events to the electorate and adding timers and a lease.
+"""Decides whether this node has quorum. Adds timers and a lease to the vote counting in quorum/electorate.py.
 
-quorum/electorate.py counts the votes on each event, as votequorum does. A verdict is reported when the barrier has
-passed (`sync_activate`) and whenever it changes after that. A quorate verdict is valid only while its lease lasts
-(docs/reference/guarantees.md, Q4). The lease expires if members stop answering, and a new one starts when they answer
-again. Between `on_configuration` and `sync_activate`, the old verdict stays valid for the rest of its lease.
+The electorate recounts the votes on each ring event, as votequorum does. A verdict is reported once the synchronization
+barrier has passed (`sync_activate`), and again whenever it changes. A quorate verdict is valid only while its lease
+lasts (docs/reference/guarantees.md, Q4). The lease expires if members stop answering, and a new one starts when they
+answer again. Between `on_configuration` and `sync_activate`, the old verdict stays valid for the rest of its lease.
 
 Invariants between calls:
-- If the last Verdict event is quorate, the votes sufficed when it was reported, and at each timeout since then.
+- If the last Verdict event is quorate, there were enough votes when it was reported and at every timeout since.
 - If quorate(now) is True, the last Verdict event is quorate, and its lease has not ended at `now`.
 """
 
@@ -96,7 +96,10 @@ class Votequorum(Service):
     # -- the barrier -----------------------------------------------------------------------------------------
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
-        """Start a new ring. Until the barrier passes, the last verdict stays valid for the rest of its lease."""
+        """Handle the start of a new ring.
+
+        The previous verdict stays valid until its lease ends or the synchronization barrier passes.
+        """
         device = self._electorate.device
         if (self._reported.quorate or self._reported.by_votes) and not self._syncing:
             # The arbiter may now give its vote to another ring, so only members support the old verdict.
@@ -130,11 +133,14 @@ class Votequorum(Service):
         return not self._device_due
 
     def sync_state(self) -> bytes:
-        """Return this node's report for the barrier."""
+        """Return this node's encoded quorum report for the synchronization barrier."""
         return encode(self._own_info())
 
     def limit_exclusion(self, t_excl: float, now: float) -> None:
-        """Limit the lease to fit `t_excl`, the shortest time in seconds after which a member may exclude a node."""
+        """Limit the quorum lease, so that it ends before any member can exclude this node from the ring.
+
+        t_excl: the shortest time after which any member excludes a silent node, in seconds.
+        """
         self._lease.t_excl = min(self._electorate.options.t_excl, t_excl)
         self._update_verdict(now)
 
@@ -162,7 +168,7 @@ class Votequorum(Service):
     # -- ordered messages ------------------------------------------------------------------------------------
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Handle a message that was delivered in total order, outside the barrier."""
+        """Handle a quorum message that was delivered in total order and is not part of a synchronization barrier."""
         self._log.now = now
         try:
             message = decode(payload)
@@ -204,9 +210,12 @@ class Votequorum(Service):
         self._multicast(Configured(value, own.votes) if for_good else SetExpected(value))
 
     def check_expected(self, value: int, for_good: bool = False) -> None:
-        """Check that expected votes can be set to `value` now. Raises BadArgument (if out of range) or Refused.
+        """Check that expected votes can be set to `value` now.
 
-        for_good: the other nodes are permanently lost, so the highest expected votes seen no longer apply.
+        Raises BadArgument if `value` is out of range, and Refused if the cluster's current state does not allow it.
+
+        for_good: True if the absent nodes are permanently lost. The value may then be below the highest expected votes
+                  seen so far.
         """
         e = self._in_a_ring()
         if not 1 <= value <= MAX_VOTES:
@@ -223,7 +232,10 @@ class Votequorum(Service):
             raise Refused(refusal)
 
     def set_votes(self, node: NodeId, value: int) -> None:
-        """Set the votes of a node on all members. Raises BadArgument (if out of range) or Refused."""
+        """Set a node's votes to `value` on all members.
+
+        Raises BadArgument if `value` is out of range, and Refused if the cluster's current state does not allow it.
+        """
         e = self._in_a_ring()
         if not 0 <= value <= MAX_VOTES:
             raise BadArgument(f"votes must be between 0 and {MAX_VOTES}, not {value}")
@@ -240,9 +252,9 @@ class Votequorum(Service):
         self._multicast(SetVotes(node, value))
 
     def cancel_wait_for_all(self) -> None:
-        """Stop all members from waiting for all nodes.
+        """Cancel wait_for_all on all members.
 
-        Raises Refused if this node is not in a ring, or is neither waiting nor configured to wait.
+        Raises Refused if this node is not in a ring, or if wait_for_all is neither configured nor in effect.
         """
         if not (self._in_a_ring().options.waits_for_all or self._electorate.waiting):
             raise Refused("wait_for_all is not configured")
@@ -254,13 +266,16 @@ class Votequorum(Service):
         return self._electorate.has_majority
 
     def on_removal(self, now: float) -> None:
-        """Handle the removal of this node, as reported by another node (see Electorate.on_removal)."""
+        """Handle a report from another node that this node was removed from the cluster (see Electorate.on_removal)."""
         self._log.now = now
         self._electorate.on_removal()
         self._update_verdict(now)
 
     def set_abstaining(self, abstaining: bool, now: float) -> None:
-        """Set whether this node renounces its quorum (see Electorate.set_abstaining). The verdict ends at once."""
+        """Set whether this node gives up its quorum so that the others can continue (see Electorate.set_abstaining).
+
+        If `abstaining` is True, this node stops being quorate immediately.
+        """
         self._electorate.set_abstaining(abstaining)
         if abstaining and self._syncing:
             self._report(self._verdict(False, reasons.GIVING_WAY, gives_way=True), -math.inf)
@@ -277,7 +292,7 @@ class Votequorum(Service):
         return True
 
     def on_leave(self) -> None:
-        """Withdraw the verdict at once, because this node is leaving and the others continue without it."""
+        """Give up quorum immediately, because this node is leaving and the others will continue without it."""
         self._report(replace(self._verdict(False, reasons.LEFT), by_votes=False), -math.inf, is_leaving=True)
         self._members = ()
 
@@ -295,16 +310,16 @@ class Votequorum(Service):
         shared: bool = False,
         external: bool = False,
     ) -> None:
-        """Store the state of the quorum device, as its client reports it at each poll.
+        """Store the state of the quorum device, which the device's client reports at each poll.
 
-        cast:        the arbiter voted for the ring `ring_id`.
-        valid_until: when this report expires unless it is renewed; None = device_timeout from now.
-        shared:      the vote counts for all members of the ring, even those that the arbiter cannot reach.
-        external:    another program casts the vote, and may keep casting it after the arbiter has withdrawn it. Such a
-                     vote counts only for programs written for corosync (`Verdict.by_votes`).
+        cast:        True if the arbiter voted for the ring `ring_id`.
+        valid_until: the time at which this report expires unless it is renewed; None means device_timeout from now.
+        shared:      True if the vote counts for all members of the ring, even those that the arbiter cannot reach.
+        external:    True if another program casts the vote. That program may keep casting a vote that the arbiter has
+                     withdrawn. Such a vote counts only for programs written for corosync (`Verdict.by_votes`).
 
-        Raises Refused if no device is configured, another one is registered, `cast` is for another ring, or the vote
-        has expired. Raises BadArgument if `name` is too long or empty.
+        Raises Refused if no device is configured, another device is registered, or the vote is expired or for another
+        ring. Raises BadArgument if `name` is too long or empty.
         """
         e = self._electorate
         if not e.options.device:
@@ -338,9 +353,9 @@ class Votequorum(Service):
     # -- configuration ---------------------------------------------------------------------------------------
 
     def reason_against(self, options: QuorumOptions) -> str:
-        """Return the objection to activating `options` now, or "" if there is none.
+        """Return the reason `options` must not be activated now, or "" if it is safe.
 
-        There is an objection if this node would lose quorum, or if a node cut off during the change could stay quorate.
+        It is unsafe if this node would lose quorum, or if a node that is cut off during the change could stay quorate.
         """
         e = self._electorate
         if not e.quorate:
@@ -367,12 +382,11 @@ class Votequorum(Service):
         return f"{needed} of {value} votes would be needed, but {total} are present: quorum would be lost{advice}"
 
     def reconfigure(self, options: QuorumOptions, now: float, late: bool = False) -> None:
-        """Apply the runtime keys of a new configuration that `check` has accepted.
+        """Apply the new quorum options that can change at runtime. They must have passed `check`.
 
-        If this node's votes or the expected votes change, the other members receive the new values in an ordered
-        message.
+        If this node's votes or the expected votes change, the new values are multicast to the other members.
 
-        late: the other members already run this configuration. In that case, their reports determine which nodes have
+        late: True if the other members already run this configuration. Their reports then determine which nodes have
               joined and which values an operator has set.
         """
         e = self._electorate
@@ -394,9 +408,9 @@ class Votequorum(Service):
     # -- lease and timers ------------------------------------------------------------------------------------
 
     def beat(self, peers: Sequence[NodeId], sent_at: float, now: float) -> bool:
-        """Record that these peers answered, in this ring, a message sent at `sent_at`.
+        """Record that `peers` have answered a message that this node sent in the current ring at time `sent_at`.
 
-        Return True if next_timeout() may now be later.
+        Return True if this may have postponed next_timeout().
         """
         for peer in peers:
             if peer == self.me or peer not in self._members:
@@ -416,15 +430,18 @@ class Votequorum(Service):
         return self._reported.quorate
 
     def quorate(self, now: float) -> bool:
-        """Return True if this node may act now."""
+        """Return True if this node is quorate and its quorum lease has not expired."""
         return self._reported.quorate and now < self.lease_until(now)
 
     def has_ring_lease(self, now: float) -> bool:
-        """Return True if no member can have left this ring unnoticed, whether the ring is quorate or not."""
+        """Return True if all members have answered so recently that they must still be in this ring.
+
+        The result does not depend on quorum.
+        """
         return self._lease.all_answer((node for node in self._members if node != self.me), now)
 
     def would_be_quorate(self, votes: int) -> bool:
-        """Return True if this many votes, plus those that the device casts, currently suffice for quorum."""
+        """Return True if `votes`, plus any votes that the quorum device casts, would currently be enough for quorum."""
         e = self._electorate
         return votes + e.cast_votes >= e.quorum
 
@@ -438,7 +455,7 @@ class Votequorum(Service):
         return self._until if self._syncing else max(self._until, self._lease.ends_at(now))
 
     def lease_left(self, now: float) -> float:
-        """Return how long an answer given now stays valid, in seconds: 0.0 if not quorate, at most 0.8 * t_excl."""
+        """Return the remaining time of the quorum lease, in seconds: 0.0 if not quorate, at most 0.8 * t_excl."""
         return min(max(self.lease_until(now) - now, 0.0), self._lease.length)
 
     def next_timeout(self) -> float | None:
@@ -466,14 +483,14 @@ class Votequorum(Service):
 
     @property
     def rows(self) -> Mapping[NodeId, Row]:
-        """The nodes that have been members since the daemon's start, even if they are absent now."""
+        """The vote table: a row for each node that has been a member since the daemon started, even if absent now."""
         return self._electorate.rows
 
     def next_event(self) -> Multicast | Verdict | SaveState | None:
         return self.events.popleft() if self.events else None
 
     def forecast(self, numbers: Mapping[NodeId, Numbers]) -> QuorumForecast:
-        """Return a forecast of the quorum after members fail. This node must be in a ring.
+        """Return a forecast that predicts whether quorum survives member failures. This node must be in a ring.
 
         numbers: the expected votes and quorum threshold of each other member.
         """
@@ -509,9 +526,9 @@ class Votequorum(Service):
         return replace(self._electorate.node_info(leaving), device_ring=self._ring)
 
     def _without_old_vote(self, info: NodeInfo) -> NodeInfo:
-        """Return `info` without its shared device vote if that vote is for another ring.
+        """Return `info`, with the DEVICE_SHARED flag cleared if the device's vote was for another ring.
 
-        This can happen because a message that waits for the token may be sent in a later ring.
+        A report can be outdated in this way if it was queued in one ring and sent in the next.
         """
         return info if info.device_ring == self._ring else replace(info, flags=info.flags & ~Flag.DEVICE_SHARED)
 
@@ -519,11 +536,11 @@ class Votequorum(Service):
         self.events.append(Multicast(encode(message)))
 
     def _watch_ring(self, lapsed: bool, now: float) -> None:
-        """Start or cancel the timer that ends `Verdict.by_votes` some time after the lease has expired.
+        """Start or cancel the timer that clears `Verdict.by_votes` some time after the quorum lease has expired.
 
-        If this node was paused, the timer starts when it resumes.
+        If this node was paused, the timer starts only when the node resumes.
 
-        lapsed: the lease has expired.
+        lapsed: True if the lease has expired.
         """
         if not lapsed or not self._reported.by_votes:
             self._timers.cancel("ring")
@@ -549,14 +566,17 @@ class Votequorum(Service):
         self._device_changed(now)
 
     def _device_changed(self, now: float) -> None:
-        """Recount at once, without waiting for the ring, and inform the other members."""
+        """Recount the votes immediately after a change in the quorum device's state, and notify the other members."""
         self._electorate.recount()
         if self._members:
             self._multicast(self._own_info())
         self._update_verdict(now)
 
     def _update_verdict(self, now: float, always: bool = False) -> None:
-        """Report the verdict if it has changed or `always` is set, but not before the barrier has passed."""
+        """Recalculate the quorum verdict, and report it if it has changed or `always` is set.
+
+        Nothing is reported until the synchronization barrier has passed.
+        """
         self._log.now = self._verdict_log.now = now
         self._save()
         if self._syncing or not self._members:

@@ -12,11 +12,11 @@ from transport.ids import NodeId
 
 
 def threshold(expected: int, total: int, *, counted: int, two_node: bool, floor: int = 0) -> int:
-    """Return the votes needed to be quorate: more than half of the expected or present votes, whichever is higher.
+    """Return the votes needed for quorum: more than half of the expected or present votes, whichever is higher.
 
     counted:  the number of members, plus one if the quorum device votes for them.
-    floor:    the current threshold, if it must not be lowered.
-    two_node: one vote suffices while `counted` is at most 2, regardless of `floor`.
+    floor:    the minimum result. Pass the current threshold to keep it from being lowered.
+    two_node: if True, one vote suffices while `counted` is at most 2, regardless of `floor`.
     """
     needed = max(max(expected, total) // 2 + 1, floor)
     return 1 if two_node and counted <= 2 else needed
@@ -29,12 +29,13 @@ def tie_breaker(
     lowest: NodeId,
     highest: NodeId,
 ) -> NodeId:
-    """Return the member that breaks a tie for this component, or 0 if none does.
+    """Return the member whose presence lets this partition win a tie, or 0 if there is none.
 
-    lowest, highest: the lowest and highest member ids when the votes last sufficed for quorum, or 0 if they never have.
+    lowest, highest: the lowest and highest member ids at the last time there were enough votes for quorum; 0 if there
+                     has been no such time.
 
-    If `breaker` is a list, the first node in it that is a current member decides, unless a node listed before it was in
-    the previous membership.
+    If `breaker` is a list of node ids, return the first one that is in `members`. However, return 0 if a node earlier
+    in the list was in the `previous` membership.
     """
     if isinstance(breaker, str):
         decider = {"lowest": lowest, "highest": highest}.get(breaker, 0)
@@ -48,9 +49,9 @@ def tie_breaker(
 
 
 def objection_to_expected(value: int, total: int, *, counted: int, quorate: bool, two_node: bool) -> str:
-    """Return the objection to setting expected votes to `value`, or "" if there is none.
+    """Return the reason expected votes cannot be set to `value`, or "" if they can.
 
-    total: votes present.
+    total: the votes present.
     """
     if value < total:
         return f"expected votes cannot be set to {value}: {total} votes are present"
@@ -61,7 +62,7 @@ def objection_to_expected(value: int, total: int, *, counted: int, quorate: bool
 
 
 def objection_to_votes(node: NodeId, value: int, present: Mapping[NodeId, int], total: int, needed: int) -> str:
-    """Return the objection to setting the votes of `node` to `value`, or "" if there is none.
+    """Return the reason the votes of `node` cannot be set to `value`, or "" if they can.
 
     total, needed: the votes present and needed after the change.
     """

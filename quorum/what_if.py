@@ -1,11 +1,11 @@
 """Predicts whether nodes remain quorate after failures, by running the code that makes the real decision.
 
-The quorum rules are not repeated here. Instead, nodes are removed from a surviving node's `Electorate`, as in a
-membership change. The daemon uses a copy of its own electorate. A client reconstructs one by replaying a history that
-leads to the current state (`Past`), and then applying the current expected votes.
+The quorum rules are not duplicated here. Instead, the failed nodes are removed from a surviving node's vote counter
+(`Electorate`), as in a real membership change. The daemon uses a copy of its own electorate. A client has none, so it
+builds one. It replays a plausible membership history (`Past`), then applies the current expected votes.
 
-Nodes with the same number of votes are equivalent, except for the one that would break a tie (`kind`). Even a large
-cluster therefore has few different outcomes.
+Nodes with the same number of votes are interchangeable, except for the one that would break a tie (see `kind`). Even a
+large cluster therefore has few distinct outcomes.
 """
 
 from __future__ import annotations
@@ -38,12 +38,13 @@ class Numbers(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """The current state of a cluster, taken from one member's verdict.
+    """The current quorum state of a cluster, taken from one member's verdict.
 
-    votes:   node id -> votes of the members.
-    device:  a quorum device casts its votes for the members.
-    cut_off: members without a connection to the arbiter. They count its vote only while another member is connected.
-    numbers: each member's expected votes and threshold, if known. Other members default to `expected` and `quorum`.
+    votes:   the votes of each member, by node id.
+    device:  True if a quorum device votes for the members.
+    cut_off: the members that have no connection to the arbiter. They count the arbiter's vote only while another member
+             is connected to it.
+    numbers: each member's expected votes and threshold, if known. The defaults are `expected` and `quorum`.
     """
 
     votes: Mapping[NodeId, int]
@@ -57,10 +58,10 @@ class ClusterState:
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """The verdict of the remaining nodes.
+    """The predicted quorum verdict of the nodes that survive a failure.
 
     breaker: the node that breaks a tie in their favor, or 0 if there is none.
-    reason:  the reason that they would report for the verdict.
+    reason:  the explanation that they would report.
     """
 
     quorate: bool
@@ -71,7 +72,10 @@ class Outcome:
 
 
 class Past(Enum):
-    """A history that may have led to the current membership. The first one that reproduces the verdict is used."""
+    """A sequence of membership changes that could have led to the current membership.
+
+    A forecast tries each sequence in turn, and uses the first that reproduces the actual quorum verdict.
+    """
 
     AT_ONCE = "all nodes were members, then the absent ones left at the same time"
     ONE_BY_ONE = "all nodes were members, then the absent ones left one after the other"
@@ -114,11 +118,11 @@ class QuorumForecast:
     # -- predictions -----------------------------------------------------------------------------------------
 
     def kind(self, node: NodeId) -> VoterKind:
-        """Return a member's votes and whether it would break a tie. Members that match in both are interchangeable."""
+        """Return a member's votes and whether it would break a tie. Members with equal results are interchangeable."""
         return self.standing.votes[node], node == self.breaker
 
     def after_loss(self, lost: Collection[NodeId]) -> Outcome:
-        """Return the outcome if these members fail at the same time. At least one must remain."""
+        """Predict the quorum verdict if the members in `lost` fail at once. At least one member must remain."""
         left = [node for node in self.members if node not in lost]
         key = self._may_have_vote(left), tuple(sorted(map(self.kind, lost)))
         if key not in self._known:
@@ -126,9 +130,9 @@ class QuorumForecast:
         return self._known[key]
 
     def after_membership(self, members: Collection[NodeId], device: bool | None = None) -> Outcome:
-        """Return the outcome if `members` form the next membership, as seen by a node that is already a member.
+        """Predict the quorum verdict if `members` form the next ring, as seen by one that is already a member.
 
-        device: True if the device votes for `members`; None = unchanged.
+        device: whether the quorum device votes for `members`; None keeps its current vote.
         """
         return self._after(next(node for node in self.members if node in members), members, device)
 
@@ -207,9 +211,9 @@ class QuorumForecast:
         return QuorumForecast(self.options, standing, self._name_of)
 
     def nodes_needed_to_return(self) -> int:
-        """Return how many absent nodes must return to regain quorum, starting with those that have the most votes.
+        """Return how many absent nodes must rejoin to restore quorum, if those with the most votes rejoin first.
 
-        Return 0 if the members are quorate, or if even the return of all absent nodes would not help.
+        Return 0 if the members are already quorate, or if quorum would not be restored even if all nodes rejoined.
         """
         absent = sorted(self.options.votes.keys() - set(self.members), key=lambda n: (-self.options.votes[n], n))
         if not self.standing.quorate:
@@ -229,15 +233,16 @@ class QuorumForecast:
         return self._outcome(electorate)
 
     def _by_impact(self) -> list[NodeId]:
-        """Return the members, ordered from the most to the least harmful to lose.
+        """Return the members sorted by how much their failure would threaten quorum, the most critical first.
 
-        The order is: most votes first, then the tie breaker, then members that are connected to the arbiter.
+        They are sorted by votes, highest first. Among members with equal votes, the tie breaker comes first, followed
+        by those that are connected to the arbiter.
         """
         votes, cut_off = self.standing.votes, self.standing.cut_off
         return sorted(self.members, key=lambda node: (-votes[node], node != self.breaker, node in cut_off, node))
 
     def _present_electorate(self, observer: NodeId) -> Electorate:
-        """Return a member's electorate, brought to the cluster's current state."""
+        """Return a copy or a reconstruction of the current `Electorate` of the member `observer`."""
         if self._actual is not None:
             return self._actual.copy_for(observer)
         standing, everybody = self.standing, sorted(self.options.votes)
@@ -258,9 +263,10 @@ class QuorumForecast:
         return electorate
 
     def _form(self, electorate: Electorate, members: Iterable[NodeId], device: bool) -> bool:
-        """Simulate a membership change and the members' reports. Return True if the last-man-standing window starts.
+        """Simulate a membership change in `electorate`. Return True if the last-man-standing window starts.
 
-        Each member's report is a copy of this electorate's, but with that member's own votes and expected votes.
+        The existing members are assumed to report the same state as `electorate`, apart from their own votes and
+        expected votes.
         """
         ring = tuple(sorted(members))
         electorate.device = Device()
@@ -279,9 +285,9 @@ class QuorumForecast:
         return window
 
     def _may_have_vote(self, members: Iterable[NodeId]) -> bool:
-        """Return False if an arbiter cannot vote for these members.
+        """Return True unless the arbiter is unable to vote for these members.
 
-        That is the case if they have less than half of the nodes' votes, or if none is connected to the arbiter.
+        It is unable to if they have less than half of all nodes' votes, or if none of them is connected to it.
         """
         votes, members = self.options.votes, set(members)
         if not self.options.device_address:

@@ -1,2 +1,1 @@
-"""Delivers messages to all nodes in the same order. Contains the link layer, security, the Totem ring and process
-groups."""
+"""Delivers messages to all nodes in the same order, using links, encryption, the Totem ring and process groups."""

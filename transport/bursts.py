@@ -1,9 +1,11 @@
 """Counts the bursts of messages that other members did not receive.
 
-A burst consists of messages that this node multicasts together and that do not fit into one datagram. Packet filters
-that drop trains of datagrams (transport/link/trains.py) drop the whole burst, while random losses seldom affect its
-first message. A burst therefore counts as lost if a member still lacks its first message after the token has visited
-that member and returned. If the member also lacks an earlier message, nothing is known about the burst.
+A burst is a group of messages that this node multicasts together and that needs more than one datagram. Some packet
+filters drop datagrams that are sent as a batch (transport/link/trains.py). Such a filter drops the whole burst, whereas
+random loss seldom affects the first message.
+
+A burst therefore counts as lost if a member is still missing its first message after a full token rotation. The burst
+is ignored if that member is also missing an earlier message.
 """
 
 from __future__ import annotations
@@ -15,12 +17,12 @@ from transport.ids import NodeId
 
 @dataclass(slots=True)
 class Bursts:
-    """Counts the bursts sent and lost since startup. Only one burst is tracked at a time.
+    """Counts the multicast bursts sent and lost since startup. Only one burst is tracked at a time.
 
-    sent:   for each member, the number of evaluated bursts.
-    lost:   for each member, the number of evaluated bursts that did not arrive.
+    sent:   for each member, the number of bursts whose arrival was checked.
+    lost:   for each member, the number of checked bursts that did not arrive.
     losses: the sum of `lost`.
-    size:   bytes in the last lost burst.
+    size:   the size of the last lost burst, in bytes.
     """
 
     sent: dict[NodeId, int] = field(default_factory=dict)
@@ -36,19 +38,21 @@ class Bursts:
         self._first = 0
 
     def on_sent(self, first: int, frames: list[bytes], datagram: int, after_token: bool) -> None:
-        """Record messages that are sent together.
+        """Start tracking the messages in `frames` as a burst.
 
-        first:       the seq of the first one.
-        datagram:    bytes that fit into one datagram.
-        after_token: True if some of them follow the token, so the next member may receive the token first.
+        Do nothing if they fit into one datagram, or if another burst is already being tracked.
+
+        first:       the sequence number of the first message.
+        datagram:    the capacity of one datagram, in bytes.
+        after_token: True if some messages are sent after the token, so the next member may receive the token first.
         """
         if self._first == 0 and (size := sum(map(len, frames))) > datagram:
             self._first, self._bytes, self._visits = first, size, 2 if after_token else 1
 
     def on_token(self, members: tuple[NodeId, ...], me: NodeId, arus: list[int]) -> None:
-        """Evaluate the burst in progress, because the token has returned.
+        """Check which members have received the tracked burst, now that the token has returned.
 
-        arus: for each member, the seq up to which it has received all messages.
+        arus: for each member, the sequence number up to which it has received all messages.
         """
         if self._first == 0:
             return

@@ -27,10 +27,10 @@ other one, so late answers are usually caused by load, and additional pings woul
 class TotemConfig:
     """Timing and flow control settings for the ring.
 
-    token:     the ring ends if its token has not been seen for this long. This is also T_excl, the time that must pass
-               before a silent node may be excluded.
-    consensus: the longest time that a node waits for reachable nodes to agree on a ring, measured from the last change
-               of its clique.
+    token:     the token timeout. The ring is re-formed if no token arrives for this long. An unresponsive node may be
+               excluded from the ring only after the same amount of time (T_excl).
+    consensus: how long a node waits for the reachable nodes to agree on a ring. The wait restarts whenever the node
+               proposes a different membership.
     """
 
     token: float = DEFAULT_TOKEN
@@ -47,12 +47,12 @@ class TotemConfig:
 
 @dataclass(frozen=True, slots=True)
 class LinkConfig:
-    """A cluster link, which has the same number on every node.
+    """The settings of one cluster link. A link has the same number on every node.
 
     priority:      0..255. The link with the highest priority is used first; ties go to the lowest link number.
     ping_interval: the time between two pings.
-    ping_timeout:  a path goes down if no ping is answered for this long plus one interval.
-    pong_count:    the number of consecutive pongs that bring a path up.
+    ping_timeout:  a path is marked down if no ping is answered for ping_timeout + ping_interval.
+    pong_count:    the number of consecutive pongs needed to mark a path up.
     """
 
     link: LinkId

@@ -54,7 +54,10 @@ def sooner(first: float | None, second: float | None) -> float | None:
 
 
 class Timers:
-    """Tracks the named deadlines of one core. A core has only a few deadlines, so a dict is faster than a heap."""
+    """Tracks the named deadlines of one core.
+
+    The deadlines are kept in a dict, which is faster than a heap because there are only a few of them.
+    """
 
     __slots__ = ("_due",)
 

@@ -1,11 +1,14 @@
 """Combines security, links, fragmentation and the ring into a node's complete transport, without I/O.
 
-Receiving: datagram -> security (decryption, replay window) -> links, or fragments -> Totem -> events.
-Sending:   submit -> Totem (packed during the token visit) -> sealed (encrypted) once -> the current path to each peer.
+Receiving: datagram -> security (decryption, replay check) -> link layer, or reassembly -> Totem -> events.
+Sending:   submit -> Totem (packs messages into frames while it holds the token) -> encryption (once for all peers)
+           -> the current path to each peer.
 
-If a frame is too large for some paths, it is split into pieces that fit the smallest of them. Each frame is therefore
-sealed in at most two forms: whole and in pieces. Normally the pieces are sealed together, as a train of datagrams. If a
-peer's version does not support that, or frames were lost recently, each piece is sealed separately as a fragment.
+If a frame is too large for some paths, it is split into pieces that fit the smallest of those paths. Each frame is
+therefore encrypted at most twice: once for sending whole, and once for sending in pieces.
+
+Normally the frame is encrypted first and then split into a batch of datagrams, called a train. If a peer's version does
+not support trains, or frames were lost recently, the frame is split first. Each fragment is then encrypted separately.
 """
 
 from __future__ import annotations
@@ -65,13 +68,13 @@ Event = ReportedEvent | Beat
 class Transmit:
     """A batch of datagrams to send in order on the socket of `link`.
 
-    Several Transmits may share the `parts` list, so it must not be modified.
-
-    parts:   the datagrams. If `segment` is set, a single item that holds all of them, concatenated.
-    urgent:  True for a ping, pong, probe or key message, which is sent before any waiting data.
+    parts:   the datagrams. If `segment` is set, the list has a single item: all datagrams, concatenated. Do not modify
+             the list, because several Transmit objects may share it.
+    urgent:  True for a ping, pong, probe or key message, which is sent before any queued data.
     single:  True if each datagram must be sent in a separate system call (see transport/link/trains.py).
-    segment: 0, or the size of all datagrams but the last.
-    last:    True to flush this batch and all earlier ones before polling again, because the next poll may take time.
+    segment: the size of each concatenated datagram (the last may be shorter), or 0 if they are not concatenated.
+    last:    True if the caller must send this batch and all earlier ones before it polls for more output. It is set
+             when the next poll may be slow.
     """
 
     link: LinkId
@@ -112,7 +115,10 @@ class Endpoint:
     """Implements the transport of one node, without I/O. Nothing a peer sends can make a method raise an exception."""
 
     def __init__(self, security: PacketProtection, links: Links, srp: Srp, first_fragment: int) -> None:
-        """first_fragment: the random number from which the Fragmenter starts numbering frames."""
+        """Build the endpoint from its security layer, link layer and ring protocol.
+
+        first_fragment: a random number, used as the id of the first fragmented frame.
+        """
         self.security = security
         self.links = links
         self.srp = srp
@@ -139,10 +145,11 @@ class Endpoint:
         srp.set_frame_budget(links.frame_budget())
 
     def start(self, now: float) -> None:
-        """Start as soon as a usable ring number is stored on disk (see Persist and persisted()).
+        """Start the transport as soon as a usable ring sequence number has been saved to disk.
 
-        Until then, this node sends nothing. Otherwise, if its disk hung or filled up, the other nodes would repeatedly
-        end their ring to add a node that cannot join.
+        The write is requested by a Persist event and confirmed by `persisted`. Until then, this node sends nothing.
+        A node with a hung or full disk cannot join a ring. If it sent packets anyway, the other nodes would
+        repeatedly break up their ring to add it.
         """
         self._started = True
         self._start_if_ready(now)
@@ -157,17 +164,17 @@ class Endpoint:
     # ---- input
 
     def receive(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None:
-        """Process all datagrams received in one wake-up.
+        """Process a batch of received datagrams.
 
-        The ring processes a token only when the ring is polled, after all of these datagrams. A token shows which
-        messages were sent before it, but can overtake them on another socket.
+        The ring processes the token only after the whole batch. The token can overtake earlier messages that arrive on
+        another socket, and those messages would otherwise appear to be lost.
         """
         if self.running:
             self.open_datagrams(datagrams, now)
             self._pump(now)
 
     def open_datagrams(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None:
-        """Decrypt and dispatch datagrams. Unlike `receive`, defer the resulting output until the next poll."""
+        """Decrypt and dispatch datagrams like `receive`, but leave any resulting output for the next poll."""
         if not self.running:
             return
         self._idle = False
@@ -197,7 +204,7 @@ class Endpoint:
                 links.receive(sender, link, source, payload, len(data), now)
 
     def _on_probe(self, link: LinkId, source: Address, data: bytes, now: float) -> None:
-        """Report a network measurement datagram. So far, only its first byte has been checked."""
+        """Report an unauthenticated network measurement datagram as a ProbeReceived event."""
         if self.accepts_probes and len(self.events) < MAX_PROBE_EVENTS:
             self.events.append(ProbeReceived(link, source, data, now))
         else:
@@ -229,12 +236,19 @@ class Endpoint:
         self._pump(now)
 
     def submit(self, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
-        """Multicast a message to all members, this node included. Raises QueueFull, TooLarge or Refused."""
+        """Multicast a message to all members, including this node.
+
+        Raises QueueFull if the send queue is full, TooLarge if the message is too long, and Refused if this node is
+        leaving the cluster.
+        """
         self.srp.submit(payload, safe, tail)
         self._idle = False
 
     def order_waiting(self, now: float) -> None:
-        """Order and deliver submitted messages if this node holds the idle token. `poll_transmit` sends them later."""
+        """Assign sequence numbers to the queued messages and deliver them locally, if this node holds the idle token.
+
+        The messages are sent to the other members later, through `poll_transmit`.
+        """
         self.srp.advance(now)
         self._forward_ring_events()
         self._idle = False
@@ -244,7 +258,10 @@ class Endpoint:
         self._send_session(peer, bytes((_MESSAGE,)) + payload, redundant=False, now=now)
 
     def request_poll(self) -> None:
-        """Make the next poll check every component, because one of them has received input directly."""
+        """Force the next poll to check every component for output.
+
+        Call this after calling `security`, `links` or `srp` directly.
+        """
         self._idle = self.srp.is_quiet = False
 
     def persisted(self, receipt: int, now: float) -> None:
@@ -258,7 +275,10 @@ class Endpoint:
         self._pump(now)
 
     def stop(self) -> None:
-        """Stop immediately and permanently, without notifying other nodes. Nothing is sent or received afterwards."""
+        """Stop the transport immediately and permanently, without notifying other nodes.
+
+        Nothing is sent or received afterwards.
+        """
         self._stopped = True
         self._started = self.running = False
         self.out.clear()
@@ -266,7 +286,7 @@ class Endpoint:
     def reconfigure(self, config: TransportConfig, resolve: Resolve, now: float) -> None:
         """Apply new nodes, addresses, links, priorities and timing without a restart.
 
-        Raises BadArgument and changes nothing if an identity is not a usable key.
+        If a node's identity is not a valid public key, raises BadArgument without changing anything.
         """
         self.security.reconfigure({n.id: n.identity for n in config.nodes.values() if n.id != config.me}, now)
         self.links.reconfigure(config, resolve, now)
@@ -274,15 +294,20 @@ class Endpoint:
         self._pump(now)
 
     def set_exclusion_times(self, shortest: float, longest: float, now: float) -> None:
-        """Adapt the token hold time, the ping interval and the wait for silent nodes to the members' exclusion times.
+        """Adapt the timers to the members' timeouts for excluding an unresponsive node from the ring.
 
-        shortest, longest: see Srp.set_exclusion_times.
+        This affects the token hold time, the ping interval and this node's own exclusion timeout.
+
+        shortest, longest: the shortest and the longest timeout of any member (see Srp.set_exclusion_times).
         """
         self.srp.set_exclusion_times(shortest, longest, now)
         self.links.limit_ping_intervals(shortest, now)
 
     def renew_keys(self, now: float) -> None:
-        """Replace all keys after a clock jump or on a cloned machine, because packet counters may have been reused."""
+        """Replace all session and sender keys after a clock jump or after this machine has been cloned.
+
+        In both cases, packet counters might otherwise be reused with the same key.
+        """
         self.security.replace_all_keys(now)
         self._pump(now)
 
@@ -324,10 +349,10 @@ class Endpoint:
     # ---- between the parts
 
     def _pump(self, now: float) -> None:
-        """Pass output between the components until none is left.
+        """Pass pending output between the security layer, the links and the ring until all three are idle.
 
-        Most wake-ups are caused by a ping or a pong, whose effects are handled later in the same pass. Another pass is
-        made only if a component polled earlier may have new output. Components without output are not polled.
+        One pass is enough for pings and pongs, which are the most common inputs. The loop repeats only if a component
+        that was already polled may have new output. Components without output are skipped.
         """
         security, links, srp = self.security, self.links, self.srp
         moved = True
@@ -434,7 +459,7 @@ class Endpoint:
     def _send_pieces(
         self, send: Send, ways: list[tuple[NodeId, LinkId, Address]], budget: int, single: bool, now: float
     ) -> None:
-        """Split a frame and queue its pieces, for paths that carry at most `budget` bytes of a frame per datagram."""
+        """Split a frame into pieces of at most `budget` bytes, and queue them on each path in `ways`."""
         links, multicast = self.links, send.kind == "mcast"
         size = sealed_trains.piece_size(len(send.frame), budget + WHOLE_OVERHEAD)
         small = any(links.is_blocked(peer, link) for peer, link, _ in ways)
@@ -456,7 +481,7 @@ class Endpoint:
     def _send_data(
         self, ways: list[tuple[NodeId, LinkId, Address]], datagrams: list[bytes], single: bool, now: float
     ) -> None:
-        """Queue datagrams for several paths. All pieces of a frame have the same size, except for the last."""
+        """Queue `datagrams` on each path in `ways`. All datagrams except the last must have the same size."""
         links, out = self.links, self.out
         for peer, link, address in ways:
             if len(datagrams) > 1:
@@ -469,10 +494,10 @@ class Endpoint:
         self.out.append(Transmit(path.link, path.address, datagrams))
 
     def _send_session(self, peer: NodeId, payload: bytes, redundant: bool, now: float) -> None:
-        """Send over the session with `peer`.
+        """Encrypt `payload` with the session key for `peer`, and queue it for sending.
 
-        Use the paths chosen by the link mode, or every path that is up if `redundant` is True. If no path is up, try
-        all of them.
+        Normally, link_mode determines which paths are used. If `redundant` is True, every path that is up is used.
+        If all paths are down, the payload is sent on all of them.
         """
         up = [(link, address) for link, address, _ in self.links.route(peer, redundant)]
         for link, address in up or self.links.all_addresses(peer):
@@ -485,9 +510,9 @@ class Endpoint:
         self.out.append(Transmit(link, address, [data], urgent=True))
 
     def path_rows(self, now: float) -> list[PathRow]:
-        """Return all paths as `clusterctl link list` shows them.
+        """Return the status of all paths, for `clusterctl link list`.
 
-        If a path is down and this node has to reject the peer's handshakes, the reason says so.
+        If a path is down and the peer's handshakes are being rejected, its row shows the reason for the rejection.
         """
         rows = self.links.path_rows()
         for position, row in enumerate(rows):

@@ -17,10 +17,10 @@ class WireError(ClusterError):
 
 
 class Refused(ClusterError):  # noqa: N818  reads well as `except Refused`
-    """The request was not executed and will not be. The message states the reason and what to do.
+    """The request was not executed and never will be. The error message gives the reason and the remedy.
 
-    final: True if the refusal is the stored outcome of an operation id, and so applies to every attempt with that id.
-           If False, an earlier attempt with the same id may still have been executed.
+    final: True if the refusal has been stored as the outcome of the request's operation id. It then applies to every
+           attempt with that id. If False, an earlier attempt with the same id may still have been executed.
     """
 
     final: bool = False
@@ -39,13 +39,13 @@ class TooLarge(Refused):
 
 
 class NoQuorum(Refused):
-    """Writes are refused because this node is not quorate, or the store has no primary that accepts writes."""
+    """A write was refused because this node is not quorate, or because the store has no writable primary."""
 
 
 class OutcomeUnknown(ClusterError):  # noqa: N818
-    """The configuration changed during the request, which may or may not have been executed.
+    """It is unknown whether the request was executed, for example because the membership changed in the meantime.
 
-    operation_id: the id to use with `clusterctl fs outcome ID` or for a retry.
+    operation_id: the id to pass to `clusterctl fs outcome ID`, or to reuse when retrying the request.
     """
 
     def __init__(self, message: str, operation_id: str = "") -> None:

@@ -11,9 +11,9 @@ from transport.ids import LinkId, NodeId, RingId
 class Delivery:
     """A message that is delivered in total order.
 
-    transitional: True if delivered after the transitional configuration of its ring. Only the transitional members are
-                  certain to have received the message too.
-    tail:         the rest of the message, after `payload`. It is empty unless this node sent the message with a tail.
+    transitional: True if the message was delivered in a transitional configuration, while its ring was being replaced.
+                  Only the members of that configuration are guaranteed to have received it too.
+    tail:         the second part of the message, if this node submitted it in two parts; otherwise empty.
     """
 
     sender: NodeId
@@ -27,12 +27,13 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationChange:
-    """A new regular or transitional configuration, at its place in the total order.
+    """Reports a new regular or transitional ring configuration. The event is totally ordered with the messages.
 
-    members:      sorted. A transitional configuration contains the members that move together from the old ring
-                  `ring_id` to the next one. A regular configuration contains all members of the new ring `ring_id`.
-    joined, left: the changes since the previous regular configuration. A node that restarted in between is in both.
-    incarnations: the members' incarnations. A restarted process is a new member with the same id.
+    members:      the sorted node ids. In a regular configuration, these are all members of the new ring `ring_id`.
+                  In a transitional one, they are the nodes that move together from the old ring `ring_id` to the next.
+    joined, left: the changes since the previous regular configuration. A node that has restarted appears in both.
+    incarnations: for each member, the number that identifies its current process. A restarted process counts as a new
+                  member, although its node id is the same.
     """
 
     regular: bool
@@ -57,10 +58,10 @@ class PeerMessage:
 
 @dataclass(slots=True)
 class ProbeReceived:
-    """A network measurement datagram (transport/probe/) and the time at which it was read.
+    """A received network measurement datagram (transport/probe/) and the time at which it was read.
 
-    Anybody can send such a datagram. The daemon answers it outside the transport, because network measurements share
-    only the ports with the cluster protocol.
+    The datagram has not been authenticated. The daemon answers it outside the transport, because network measurements
+    use the cluster's ports but are otherwise independent of the cluster protocol.
     """
 
     link: LinkId
@@ -71,10 +72,10 @@ class ProbeReceived:
 
 @dataclass(slots=True)
 class Progress:
-    """The progress values that the current ring's members have reported, in the token or in a progress datagram.
+    """The progress values reported by the members of the current ring, in the token or in a progress datagram.
 
-    values: member -> its last `set_progress` value on `ring_id`, which never decreases. Members that have not reported
-            a value are omitted.
+    values: for each member, the last value that it passed to `set_progress` in ring `ring_id`. These values never
+            decrease. Members that have not reported a value are omitted.
     """
 
     ring_id: RingId
@@ -83,7 +84,7 @@ class Progress:
 
 @dataclass(slots=True)
 class Beat:
-    """Evidence that each of `peers`, while in ring `ring_id`, processed a message from this node.
+    """Proof that each node in `peers` was a member of ring `ring_id` when it processed a message from this node.
 
     sent_at: the time at which this node sent the message.
     """
@@ -112,9 +113,10 @@ class MergingChange:
 
 @dataclass(frozen=True, slots=True)
 class RestoreSuspected:
-    """`peer` reported receiving a ping that this process has not sent yet (transport/link/restore_detector.py).
+    """Warns that this machine may have been restored from a memory snapshot.
 
-    Either this machine was restored from a memory snapshot, or the peer's report is false.
+    `peer` reported receiving a ping that this process has not sent yet (transport/link/restore_detector.py). Unless
+    that report is false, the ping was sent before the machine was restored.
     """
 
     peer: NodeId
@@ -122,7 +124,7 @@ class RestoreSuspected:
 
 @dataclass(frozen=True, slots=True)
 class Persist:
-    """A request to write `value` durably to the file `name`, and then to call persisted(receipt)."""
+    """Asks the caller to write `value` durably to the file `name`, and then to call `persisted(receipt)`."""
 
     receipt: int
     name: str

@@ -1,15 +1,16 @@
 """Provides closed process groups: named groups whose messages and membership changes are totally ordered.
 
-The model is corosync's closed process group service (cpg_overview(8)). A process joins a group by name. Messages to a
-group are delivered in total order to its members only, and membership changes are events in the same order. The reason
-codes have the same values as in cpg.
+It is modeled on corosync's closed process group service (cpg_overview(8)) and uses the same reason codes. A process
+joins a group by name. Only the members of a group receive its messages. Messages and membership changes are delivered
+in a single total order.
 
-The table of members changes only at ordered points (join, leave, barrier), so nodes that stay together have identical
-tables. A member is (node, pid). A process may be in many groups, but only once in each.
+The membership table changes only when a join, a leave or a synchronization barrier is delivered. Nodes that stay in the
+same ring therefore have identical tables. A member is a (node, pid) pair. A process may join many groups, but each
+group only once.
 
-When a node returns from another ring or after a restart, its processes count as new members, even if their ids are
-unchanged. The old members are first reported as having left, because the messages they sent in the meantime were not
-delivered here.
+When a node returns from another ring or after a restart, its processes count as new members, even if their pids are
+unchanged. They are reported as leaving and then joining again, because this node missed the messages that they sent in
+the meantime.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class Member(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class GroupChange:
-    """A group's new membership. It is reported only if the group has a local member or has just lost its last one."""
+    """A group's new membership. It is reported only if a local process is a member or has just left."""
 
     group: bytes
     members: tuple[Member, ...]
@@ -100,9 +101,12 @@ class Groups(Service):
     # ---- local processes
 
     def join(self, group: bytes, pid: int) -> None:
-        """Request membership in `group`. The request is confirmed by a GroupChange that lists the process in `joined`.
+        """Request membership in `group` for the local process `pid`.
 
-        Raises BadArgument or QueueFull.
+        The request is confirmed by a GroupChange that lists the process in `joined`.
+
+        Raises BadArgument if the name is invalid or the process has already joined.
+        Raises QueueFull if this node already has MAX_LOCAL_MEMBERS memberships.
         """
         _check_name(group)
         if pid in self._local.get(group, ()):
@@ -113,7 +117,10 @@ class Groups(Service):
         self._queue_message(_JOIN, group, pid, bytes([Reason.JOIN]))
 
     def leave(self, group: bytes, pid: int, reason: Reason = Reason.LEAVE) -> None:
-        """Remove a local process from `group`. Pass PROCDOWN if it exited without leaving. Raises BadArgument."""
+        """Remove a local process from `group`. Raises BadArgument if the process is not a member.
+
+        reason: PROCDOWN if the process exited without leaving the group.
+        """
         self.check_member(group, pid)
         self._local[group].discard(pid)
         if not self._local[group]:
@@ -121,14 +128,17 @@ class Groups(Service):
         self._queue_message(_LEAVE, group, pid, bytes([reason]))
 
     def multicast(self, group: bytes, pid: int, payload: bytes | memoryview, fragment: bool = False) -> None:
-        """Send a message to all members of `group`, the sender included. Raises BadArgument or TooLarge."""
+        """Send a message to all members of `group`, including the sender.
+
+        Raises BadArgument if the sender is not a member, and TooLarge if the payload exceeds MAX_MESSAGE bytes.
+        """
         self.check_member(group, pid)
         if len(payload) > MAX_MESSAGE:
             raise TooLarge(f"group message too large: {len(payload)} bytes (maximum {MAX_MESSAGE})")
         self._queue_message(_FRAGMENT if fragment else _MESSAGE, group, pid, payload)
 
     def check_member(self, group: bytes, pid: int) -> None:
-        """Raise BadArgument unless this local process requested membership in `group` and has not left since."""
+        """Raise BadArgument if the local process `pid` has not asked to join `group`, or has since left it."""
         if pid not in self._local.get(group, ()):
             raise BadArgument(f"process {pid} is not in this group")
 
@@ -145,19 +155,20 @@ class Groups(Service):
     # ---- ordered events
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
-        """Record which nodes moved with this one from the previous ring."""
+        """Record the new ring's members, and which of them were also in this node's previous ring."""
         self._members = change.members
         came = {self._me, *change.transitional_members}
         self._stayed = came if self._stayed is None else self._stayed & came
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Handle a message on the process group channel at its place in the total order."""
+        """Handle a message that the ring has delivered on the process group channel."""
         self.receive_from(sender, payload, 0)
 
     def receive_from(self, sender: NodeId, data: bytes, offset: int, tail: bytes | memoryview = b"") -> None:
-        """Handle the message that begins at `offset` in `data`, like `receive` but without copying it.
+        """Handle a message like `receive`, but read it from `data` at `offset` to avoid a copy.
 
-        tail: the message body, if this node sent the message and `data` contains only the header (see `Delivery`).
+        tail: the message body, if it is separate from the header in `data`. This happens only for messages that this
+              node sent (see `Delivery`).
         """
         if self._stayed is not None and sender not in self._stayed:
             return  # the sender is new here, and none of its processes are members until the barrier passes
@@ -249,7 +260,10 @@ def _check_name(group: bytes) -> None:
 
 
 def _decode(data: bytes, offset: int) -> tuple[int, bytes, int, bytes | memoryview]:
-    """Return (kind, group, pid, body). Uses a single struct for speed. Raises WireError."""
+    """Decode the group message at `offset` into (kind, group, pid, body). Raises WireError if it is malformed.
+
+    For speed, the header is unpacked with a single struct.
+    """
     name = offset + _HEAD.size
     if len(data) < name:
         raise WireError(f"group message too short: {len(data) - offset} bytes (minimum {_HEAD.size})")

@@ -18,12 +18,14 @@ FIRST_PORT = 5405
 
 
 class RingId(NamedTuple):
-    """The id of an installed or attempted ring. Ids compare by seq first, so a later ring has a greater id.
+    """The id of a ring, whether it was installed or only proposed.
 
-    seq:         64 bits, higher than the seq of any ring its members have seen.
+    Ids are compared by `seq` first, so a later ring has a greater id.
+
+    seq:         a 64-bit sequence number, higher than that of any earlier ring known to the members.
     rep:         the representative: the member with the lowest node id.
-    incarnation: 32 random bits chosen by the representative's process, so that two rings have different ids even if a
-                 state file was lost.
+    incarnation: 32 random bits chosen by the representative's process. They keep ring ids unique even if a state file
+                 was lost.
     """
 
     seq: int

@@ -30,10 +30,10 @@ from transport.ids import NodeId
 
 @dataclass(slots=True)
 class Multicast:
-    """A message to all members, in total order.
+    """A message to be delivered to all members in total order.
 
-    safe: True if it must not be delivered until every member has received it.
-    tail: the rest of the message, after `payload`. This saves a copy of a large message.
+    safe: True if the message must not be delivered until every member has received it.
+    tail: the rest of the message, after `payload`. Passing it separately avoids copying a large message.
     """
 
     payload: bytes
@@ -56,33 +56,36 @@ class Service:
         return True
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
-        """Handle a regular configuration. Early services also receive transitional ones."""
+        """Handle a membership change.
+
+        All services receive regular configurations. Services that set `early` also receive transitional ones.
+        """
 
     def sync_state(self) -> bytes:
-        """Return this member's state for the barrier."""
+        """Return the state that this service sends to all members after a membership change (see sync.py)."""
         return b""
 
     def sync_process(self, states: dict[NodeId, bytes], now: float) -> None:
-        """Extract the data that other services need from the members' states, before any service activates.
+        """Pass on data from the members' states to other services, before any `sync_activate` is called.
 
-        states: node id -> state. Members whose message was malformed are omitted.
+        states: node id -> the result of that member's `sync_state`. Members whose message was malformed are omitted.
         """
 
     def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
-        """Start working in the new configuration."""
+        """Resume the service in the new membership, after all members have exchanged their states."""
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Handle one message. This method must not raise, whatever the member has sent."""
+        """Handle a message on this service's channel. This method must not raise, whatever the payload is."""
 
     def next_timeout(self) -> float | None:
         """Return the time at which to call `handle_timeout`, or None."""
         return None
 
     def handle_timeout(self, now: float) -> None:
-        """Do any work that is due at `now`."""
+        """Handle the service's timers that have expired by `now`."""
 
     def advance(self, now: float) -> bool:
-        """Do any work that earlier input has made possible. Return True if anything was done."""
+        """Continue any work of this service that was waiting for input. Return True if it made progress."""
         return False
 
     def next_event(self) -> Any:

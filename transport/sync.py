@@ -1,13 +1,15 @@
 """Synchronizes the services after each configuration change, before they process new messages.
 
 Every member of a new regular configuration multicasts one SYNC message with the state of each of its services. Messages
-are delivered in the same order everywhere, so all members receive the last SYNC message at the same point and activate
-their services there. Messages on other channels that are ordered before this point are held back until then, except
-those for early services (service.py). The quorum verdict therefore precedes the other messages of its configuration
-(docs/reference/guarantees.md, Q3).
+are delivered in the same order everywhere. All members therefore receive the last SYNC message at the same point, and
+activate their services at that point.
+
+Until then, messages on other channels are held back, unless their service sets `early` (service.py). The quorum
+decision for a configuration is thus delivered before that configuration's other messages (docs/reference/guarantees.md,
+Q3). If another configuration is installed before the last SYNC message arrives, abort() returns the held messages.
 
 A service may first need external input, for example from a quorum device. This node sends its SYNC message only when
-every service is `sync_ready`. If another configuration is installed in the meantime, abort() returns the held messages.
+every service is `sync_ready`.
 
 The design is that of corosync's sync engine, reduced to a single exchange.
 """
@@ -35,9 +37,9 @@ _MAX_BLOB = 1 << 20  # larger than any service's state; a member whose state is 
 
 @dataclass(frozen=True, slots=True)
 class Synchronized:
-    """The result of a barrier.
+    """The service states that the members exchanged after a membership change.
 
-    blobs: the members' states, as service -> member -> blob. Members whose message was malformed are omitted.
+    blobs: service -> member -> encoded state. Members whose message was malformed are omitted.
     """
 
     ring_id: RingId
@@ -53,7 +55,7 @@ def encode(ring_id: RingId, blobs: dict[str, bytes]) -> bytes:
 
 
 def decode(payload: bytes) -> tuple[RingId, dict[str, bytes]]:
-    """Decode a SYNC message. Raises WireError."""
+    """Decode a SYNC message. Raises WireError if it is malformed or has an unsupported version."""
     reader = Reader(payload)
     version = reader.u8()
     if version != _VERSION:
@@ -110,7 +112,10 @@ class SyncBarrier:
             self.out.append(encode(self._ring, {service.name: service.sync_state() for service in self._services}))
 
     def hold(self, delivery: Delivery) -> None:
-        """Hold a message from another channel until the barrier passes, unless its sender exceeds HELD_BYTES."""
+        """Buffer a message until all members have sent their state.
+
+        The message is dropped if its sender's buffered messages would exceed HELD_BYTES.
+        """
         size = self._held_bytes.get(delivery.sender, 0) + len(delivery.payload) + len(delivery.tail) + HELD_COST
         if size > HELD_BYTES:
             self.dropped += 1
@@ -119,7 +124,7 @@ class SyncBarrier:
         self.held.append(delivery)
 
     def abort(self) -> list[Delivery]:
-        """End the current configuration. Return the held messages in order, for the caller to handle."""
+        """Abandon the barrier, because its ring has ended. Return the buffered messages in order."""
         held = list(self.held)
         self.held.clear()
         if not self.done and self._members:

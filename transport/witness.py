@@ -1,7 +1,7 @@
 """Defines the data that nodes and their arbiter exchange about the cluster's stores.
 
-The store and the quorum device share these values, and neither may import the other. docs/internals/arbiter-protocol.md
-specifies their encoding.
+These types are defined here because the store and the quorum device both need them, and neither may import the other.
+docs/internals/arbiter-protocol.md specifies their encoding.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ class StoreStanding:
     """The state of one member's store, as reported to the arbiter.
 
     votes:     the member's votes in the store's voter set.
-    good:      the store is complete and intact.
-    era, ring: the newest epoch on the member's disk that names the member as a holder (cfs/log/records.py); NO_RING if
-               there is none.
+    good:      True if the store is complete and intact.
+    era, ring: identify the newest epoch in the member's on-disk log that names this member as a holder of the data
+               (cfs/log/records.py). `ring` is NO_RING if there is no such epoch.
     """
 
     node: NodeId
@@ -31,13 +31,13 @@ class StoreStanding:
 
 @dataclass(frozen=True, slots=True)
 class Stores:
-    """The stores of all members of one ring.
+    """The states of the stores of all members of one ring, as reported to the arbiter.
 
-    ring:    the ring of these members.
-    origin:  the first epoch of the history, which identifies the data.
-    version: the version of the voter set.
-    total:   the sum of all votes in the voter set, absent nodes included.
-    nodes:   the members, in order of node id.
+    ring:    the id of the ring.
+    origin:  the first epoch in the store's history. It distinguishes this store's data from that of other clusters.
+    version: the version of the store's voter set.
+    total:   the sum of all votes in the voter set, including those of absent nodes.
+    nodes:   the state of each member's store, in order of node id.
     """
 
     ring: RingId
@@ -87,9 +87,10 @@ EXPLANATIONS = {
 
 @dataclass(frozen=True, slots=True)
 class WitnessRecord:
-    """The arbiter's record of the last partition that got its vote while holding half of the stores' votes.
+    """The arbiter's record of the last partition that it voted for in an even split of the store's votes.
 
-    holders: the nodes that had all acknowledged writes; empty after a vote for a partition with more than half.
+    holders: the nodes that had every acknowledged write at that time. Empty if the record was instead written for a
+             partition with a majority.
     """
 
     era: int = 0
@@ -105,9 +106,10 @@ class WitnessAnswer:
 
     record:     the arbiter's record for the store history that this node has reported; empty if there is none.
     wait:       seconds until the arbiter reconsiders its vote; 0 if it is waiting for an event.
-    can_write:  the arbiter's disk works. None if unknown, because the arbiter has just started or is version 0.3.0.
-    has_record: `record` is on the arbiter's disk and belongs to the reported history. None for version 0.3.0.
-    origin:     the history that the arbiter has recorded for this cluster, possibly a different one; NO_RING if none.
+    can_write:  True if the arbiter's disk works. None if the arbiter has just started or runs version 0.3.0.
+    has_record: True if `record` is on the arbiter's disk and belongs to the reported history. None for version 0.3.0.
+    origin:     identifies the store history in the arbiter's record of this cluster; NO_RING if there is no record. It
+                may differ from the history that this node has reported.
     """
 
     reason: Reason
@@ -120,12 +122,13 @@ class WitnessAnswer:
 
 @dataclass(frozen=True, slots=True)
 class RecoveryClaim:
-    """An operator's decision that the data of `node` is authoritative.
+    """An operator's decision to recover the cluster from the data on `node`.
 
-    The arbiter must record the decision before the recovery starts, so that it refuses nodes that lack `node`'s writes.
+    The arbiter must record the decision before the recovery starts. It then refuses its vote to nodes that lack this
+    data.
 
-    era:  the era that the recovery starts.
-    ring: the node's ring. The claim is void on any other ring.
+    era:  the number of the store era that the recovery starts.
+    ring: the current ring of `node`. The decision is valid only in this ring.
     """
 
     era: int

@@ -1,8 +1,8 @@
-"""Keeps long work on a helper thread from delaying the event loop and the appends to the log.
+"""Prevents long-running work on a helper thread from delaying the event loop and log appends.
 
-A thread that runs Python code holds the interpreter lock for 5 ms, and reacquires it whenever the event loop makes a
-system call. One callback can thus wait ten times in a row. Loops over many items therefore use `paced`. SQLite and the
-kernel need no pauses, because they run without the lock.
+Whenever the event loop makes a system call, it releases the GIL. A busy Python thread then takes the GIL and holds it
+for 5 ms. This can happen ten times during a single callback. To avoid these delays, loops over many items use `paced`,
+which inserts pauses. SQLite and kernel calls need no pauses, because they release the GIL.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ PAUSE = 0.0001  # seconds; enough for a waiting thread to wake up and take the l
 
 
 def paced(items: Iterable[_T], rest: float = 0.0) -> Iterator[_T]:
-    """Yield the items, and pause whenever the caller has worked on them for SLICE seconds.
+    """Yield the items, and pause each time the caller has spent SLICE seconds processing them.
 
-    rest: the length of a pause, as a multiple of the CPU time used since the last pause. Longer pauses leave the CPU to
-          ordinary programs, which this thread's real-time priority would otherwise delay.
+    rest: the length of a pause, as a multiple of the CPU time used since the last pause. This thread has real-time
+          priority, so it delays ordinary programs. Longer pauses leave them more CPU time.
     """
     pause_at, used = time.monotonic() + SLICE, time.thread_time()
     for item in items:
@@ -35,10 +35,11 @@ def paced(items: Iterable[_T], rest: float = 0.0) -> Iterator[_T]:
 
 @contextmanager
 def lower_priority() -> Iterator[None]:
-    """Lower this thread's real-time priority by one during the block. Do nothing if it has ordinary priority.
+    """Lower this thread's real-time priority by one inside the `with` block. Leave a non-real-time thread unchanged.
 
-    Threads of equal priority share a CPU in slices of 100 ms. A thread that appends to the log could wait that long
-    for a CPU while holding the interpreter lock. At ordinary priority, this thread would have the same problem.
+    Threads of equal priority share a CPU in slices of 100 ms. At equal priority, this thread could keep the log writer
+    off the CPU for that long, while the log writer holds the GIL. This thread must still remain real-time, because
+    otherwise it could itself be kept off the CPU while holding the GIL.
     """
     priority = os.sched_getparam(0).sched_priority
     if priority > 1:

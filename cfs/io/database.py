@@ -1,12 +1,13 @@
-"""Stores the tree in SQLite, so that the log need not reach back to the first record.
+"""Stores the tree in SQLite, so that old log records can be deleted.
 
 The database may lag behind the log. Each checkpoint advances it to a later log position in a single transaction.
-Checksums protect all rows and are verified on read: SHA-256 for each entry, the tree's digest for all entries together,
-and CRC-32 for everything else. SQLite's own integrity_check covers the index. A flipped bit is therefore detected at
-startup (docs/reference/guarantees.md, S6).
 
-    tree       one row per file or directory; inode = the revision that created it
-    outcomes   one row per checkpoint, with the packed outcomes that it added
+Checksums protect all rows and are verified on read. Each entry has a SHA-256, the tree's digest covers all entries
+together, and everything else has a CRC-32. SQLite's own integrity_check covers the index. A flipped bit is therefore
+detected at startup (docs/reference/guarantees.md, S6).
+
+    tree       one row per file or directory; its inode number is the revision that created it
+    outcomes   one row per checkpoint, with the packed outcomes of the operations since the previous checkpoint
     staging    one row per unfinished upload
     meta       `state` (position, revision, digest, limits) and `lineage` (epochs, voter set)
 
@@ -60,7 +61,10 @@ class DatabaseDamaged(ClusterError):  # noqa: N818
 
 
 class StoreTooNew(DatabaseDamaged):
-    """The store is intact, but only a newer version of clusterd can read it. level: the store's level."""
+    """The store is intact, but only a newer version of clusterd can read it.
+
+    level: the store's feature level (cfs/limits.py).
+    """
 
     def __init__(self, level: int) -> None:
         super().__init__(
@@ -83,9 +87,9 @@ class DatabaseRemains:
     """The readable parts of a damaged database.
 
     entries: the entries that match their checksums, by path.
-    content: the state with these entries, and its log position; None if the metadata is unreadable.
+    content: the tree state built from these entries, with its log position; None if the metadata is unreadable.
     intact:  True if `content` matches the tree's digest, and no other row is damaged.
-    lost:    the paths of the damaged entries, as far as they are known.
+    lost:    the paths of the damaged entries, where they could be determined.
     """
 
     entries: dict[str, Entry] = field(default_factory=dict)
@@ -139,15 +143,15 @@ class Database:
         return made
 
     def update(self, delta: StateDelta, position: LogPosition, lineage: Lineage) -> None:
-        """Update the database to `position` in one transaction.
+        """Apply `delta` in one transaction, advancing the database to the log position `position`.
 
-        If this raises, the database is usually unchanged. If the disk failed at the very end, the update may be
-        complete. In either case, it is safe to apply the delta again, alone or merged with later deltas.
+        After an exception, the database is usually unchanged. However, if the disk failed at the very end, the update
+        may have completed. In either case, it is safe to apply the delta again, alone or merged with later deltas.
         """
         self._commit((entry for entry in delta.entries.values() if entry is not None), delta, position, lineage)
 
     def _commit(self, entries: Iterable[Entry], delta: StateDelta, position: LogPosition, lineage: Lineage) -> None:
-        """Write `delta` in one transaction. Delete the rows of its paths, and insert `entries`."""
+        """Write `delta` in one transaction: delete the rows of all changed paths, then insert `entries`."""
         sql = self._sql
         sql.execute("BEGIN IMMEDIATE")
         try:
@@ -186,7 +190,7 @@ class Database:
     def load(self) -> DatabaseContent:
         """Load the database and verify all checksums.
 
-        Raises DatabaseDamaged, or StoreTooNew if the database is intact but needs a newer version of clusterd.
+        Raises DatabaseDamaged if it is unreadable or corrupt. Raises StoreTooNew if it needs a newer clusterd.
         """
         try:
             version = self._sql.execute("PRAGMA user_version").fetchone()[0]
@@ -240,9 +244,10 @@ class Database:
             image.staging[ident] = make_upload(data, touched)
 
     def salvage(self, spare: Mapping[str, bytes]) -> DatabaseRemains:
-        """Return the readable parts of a damaged database. Raises only StoreTooNew.
+        """Return the readable parts of a damaged database. The only exception raised is StoreTooNew.
 
-        spare: candidate file contents by path. A candidate replaces a damaged row's data if it matches the checksum.
+        spare: file contents from another source, by path. If one matches a damaged row's checksum, it replaces that
+               row's data.
         """
         self._sql.text_factory = lambda raw: raw.decode(errors="replace")
         self._rows("PRAGMA writable_schema = ON")  # otherwise, SQLite refuses a file that was cut
@@ -274,7 +279,7 @@ class Database:
         return found
 
     def _rows(self, query: str, *values: object) -> list[Any]:
-        """Return the rows of a query up to the first error."""
+        """Run a query and return its rows. If an error occurs, return the rows read so far."""
         rows: list[Any] = []
         with suppress(*_UNREADABLE):
             rows.extend(self._sql.execute(query, values))

@@ -1,10 +1,10 @@
 """Manages quarantined data: dropped log tails, and replaced or damaged stores.
 
-See docs/reference/guarantees.md, S5 and S6.
+See docs/reference/guarantees.md, S5 and S6. Each item has a description, and either a log segment or a store:
 
     discarded/<id>/description.json     what was quarantined, when and why
-    discarded/<id>/<first index>.log    the records of a dropped tail, as a log segment, or
-    discarded/<id>/store                a whole generation (tree.db and log/), or a damaged database alone
+    discarded/<id>/<first index>.log    the records of a dropped log tail
+    discarded/<id>/store                a whole generation (tree.db and log/), or just a damaged database
 
 The description is on disk before any data is moved or dropped. clusterd never deletes quarantined data.
 """
@@ -74,7 +74,7 @@ def new_id(what: str) -> str:
 
 
 def describe_damaged(root: Path, what: str, reason: str) -> DiscardedItem:
-    """Return the quarantine description for a generation of the store whose content is unknown.
+    """Return a DiscardedItem for a damaged copy of the store with unknown content.
 
     what: the suffix of the new item's id.
     """
@@ -93,7 +93,7 @@ def describe_damaged(root: Path, what: str, reason: str) -> DiscardedItem:
 
 
 def write_description(root: Path, found: DiscardedItem) -> Path:
-    """Create the item's folder and write its description to disk. Return the folder."""
+    """Create the folder for a quarantined item and write the item's description to disk. Return the folder."""
     folder = root / FOLDER / found.id
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     files.write_atomic(folder / _DESCRIPTION, json.dumps(asdict(found), indent=1).encode() + b"\n")
@@ -103,7 +103,7 @@ def write_description(root: Path, found: DiscardedItem) -> Path:
 
 
 def quarantine_tail(root: Path, after: LogPosition, records: list[LogRecord], reason: str) -> DiscardedItem:
-    """Save the log records that follow the position `after`. They are on disk when this returns."""
+    """Quarantine `records`, the log tail that follows the position `after`. They are on disk when this returns."""
     ident = new_id(f"tail-{after.index + 1}-{records[-1].index}")
     path = root / FOLDER / ident / f"{after.index + 1:020d}.log"
     indexes = (after.index + 1, records[-1].index)
@@ -130,7 +130,7 @@ def quarantined_store(root: Path, ident: str) -> Path:
 
 
 def move_to_quarantine(root: Path, generation: Path, found: DiscardedItem) -> None:
-    """Move a whole generation, or a damaged database alone, to quarantine. It is safe to repeat this after a crash."""
+    """Move a whole generation, or just a damaged database, to quarantine. This is safe to repeat after a crash."""
     write_description(root, found)
     if generation.exists():
         files.replace(generation, quarantined_store(root, found.id))
@@ -153,9 +153,9 @@ def list_discarded(root: Path) -> list[DiscardedItem]:
 
 
 def read_contents(folder: Path) -> tuple[dict[str, DiscardedEntry], str]:
-    """Return a quarantined item's entries by path, and a sentence about unreadable parts ("" if there are none).
+    """Return a quarantined item's entries by path, and a message describing any unreadable parts ("" if none).
 
-    For a store, these are the entries of its tree, including the last writes in its log. The item is not changed.
+    If the item is a store, the result is its tree with the last writes from its log applied. The item is not changed.
     Raises OSError.
     """
     store = folder / "store"
@@ -185,7 +185,10 @@ def read_tree(store: Path) -> tuple[dict[str, DiscardedEntry], str]:
 
 
 def replay_log(state: TreeState, directory: Path) -> RecoveredLog:
-    """Apply the log records in `directory` that follow the state's index. Return the whole log. Raises OSError."""
+    """Bring `state` up to date by applying the newer records of the log in `directory`.
+
+    Return the whole log. Raises OSError.
+    """
     log, _ = read_log(directory)
     _replay(state, log.records)
     return log

@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 def write(fd: int, data: bytes, offset: int) -> None:
-    """Write all of `data` at `offset`. If the disk fills up, part of the data may still have been written."""
+    """Write all of `data` at `offset`. If the call fails because the disk is full, some data may have been written."""
     view = memoryview(data)
     while view:
         done = os.pwrite(fd, view, offset)

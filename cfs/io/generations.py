@@ -1,19 +1,19 @@
 """Manages the store's directory. Each complete copy of the data is a generation, and only one of them is in use.
 
-    LOCK               flock, which prevents two daemons from sharing a store
+    LOCK               locked with flock, to prevent two daemons from sharing a store
     CURRENT            `generation N`: the generation in use. Replacing this file activates another generation
-    MARKER             `marker GENERATION SEQ REP INCARNATION INDEX`: the last log position that this node is known to
-                       have had. It is outside the generation, so that an older copy restored by hand is detected
-    gen-NNNNNNNN/      tree.db, log/*.log, and `replaces`, which describes what to do with the previous generation.
-                       If the generation began with the empty tree, `origin` has the lineage of the first record,
-                       because the log does not contain it
+    MARKER             `marker GENERATION SEQ REP INCARNATION INDEX`: the latest log position that this node is known to
+                       have reached. It is kept outside the generation, to detect a manual restore of an older copy
+    gen-NNNNNNNN/      tree.db, log/*.log, and `replaces`, which specifies what to do with the previous generation.
+                       A generation that began with the empty tree also has `origin`. That file holds the initial
+                       epochs and voter set, which the log does not contain
     new-NNNNNNNN/      a generation that is being built
     discarded/         quarantined data (cfs/io/discarded.py)
 
 When the store is replaced, new-N+1 is completed, synced and renamed to gen-N+1. Then CURRENT is replaced, MARKER is
 written, and the old generation is deleted or quarantined. If the process is interrupted before CURRENT is replaced,
-`clean_up` removes the stray directories. If it is interrupted later, `clean_up` finishes the replacement as `replaces`
-specifies.
+`clean_up` removes the stray directories. If it is interrupted later, `clean_up` finishes the replacement according to
+the `replaces` file.
 """
 
 from __future__ import annotations
@@ -116,7 +116,7 @@ def build(
 ) -> Generation:
     """Build a new generation. It is complete and on disk when this returns, but not yet in use.
 
-    old:      the description for quarantining the replaced generation; None = delete that generation.
+    old:      the description under which to quarantine the replaced generation; None to delete that generation instead.
     replaced: the number of the replaced generation, or None.
     """
     path = root / f"{_NEW_PREFIX}{number:08d}"
@@ -144,7 +144,7 @@ def build(
 
 
 def read_origin(path: Path) -> Lineage | None:
-    """Return the lineage in `origin`, or None if this file is missing or damaged.
+    """Return the initial epochs and voter set from a generation's `origin` file; None if it is missing or damaged.
 
     Only generations that began with the empty tree have this file.
     """
@@ -156,7 +156,7 @@ def read_origin(path: Path) -> Lineage | None:
 
 
 def open_generation(root: Path, number: int) -> tuple[Generation, RecoveredLog]:
-    """Open a generation that is known to be complete. Return it and the contents of its log."""
+    """Open a generation that is known to be complete. Return the open generation and the contents of its log."""
     path = generation_path(root, number)
     log, found = LogFile.open(path / "log")
     assert log is not None
@@ -186,7 +186,10 @@ def read_initial_state(root: Path) -> InitialState:
 
 
 def roll_back(root: Path, before: InitialState) -> None:
-    """Remove everything that a failed replacement left behind. Used only if no store was in use before."""
+    """Restore the store's directory to the state `before`, after a failed attempt to install a new store.
+
+    Call this only if no store was in use before the attempt.
+    """
     if _raw_current(root) != before.current:
         if before.current is None:
             (root / "CURRENT").unlink()
@@ -206,7 +209,10 @@ def _raw_current(root: Path) -> bytes | None:
 
 
 def clean_up(root: Path, current: int | None) -> None:
-    """Finish an interrupted replacement: remove generations that were never in use, and retire the replaced one."""
+    """Finish an interrupted replacement of the store.
+
+    Remove generations that were never in use, and delete or quarantine the replaced generation.
+    """
     for stray in root.glob(f"{_NEW_PREFIX}*"):
         shutil.rmtree(stray)
     if current is None:
@@ -218,7 +224,10 @@ def clean_up(root: Path, current: int | None) -> None:
 
 
 def retire_old(root: Path, current: int) -> None:
-    """Delete or quarantine the previous generation, as `replaces` specifies. Quarantine all other older generations."""
+    """Delete or quarantine the previous generation, as specified in the current generation's `replaces` file.
+
+    Any other older generations are always quarantined.
+    """
     replaced, described = read_replaces(generation_path(root, current))
     for number in list_numbers(root):
         if number >= current:
@@ -233,9 +242,9 @@ def retire_old(root: Path, current: int) -> None:
 
 
 def write_replaces(path: Path, replaced: int | None, old: DiscardedItem | None) -> None:
-    """Record in a new generation which generation it replaces.
+    """Write a new generation's `replaces` file, which names the generation being replaced.
 
-    old: the description for quarantining the replaced generation; None = delete that generation.
+    old: the description under which to quarantine the replaced generation; None to delete that generation instead.
     """
     files.write_new(
         path / "replaces", files.checked_line(json.dumps({"generation": replaced, "as": old and asdict(old)}))
@@ -243,9 +252,9 @@ def write_replaces(path: Path, replaced: int | None, old: DiscardedItem | None) 
 
 
 def read_replaces(path: Path) -> tuple[int | None, DiscardedItem | None]:
-    """Return the number and description from `write_replaces`, or (None, None) if the file is missing or damaged.
+    """Return the generation number and the quarantine description that `write_replaces` has stored.
 
-    If the file is missing or damaged, all older generations are quarantined rather than deleted.
+    Return (None, None) if the file is missing or damaged. All older generations are then quarantined, not deleted.
     """
     try:
         content = json.loads(files.read_line(path / "replaces") or "{}")

@@ -1,14 +1,14 @@
 """Records the changes that this node applies to the tree, so that earlier versions of files can be shown and restored.
 
-The event loop only collects changes. Once a second, a worker thread writes them to cfs/io/history_database.py. While
-many files are written, the changes wait in cfs/io/history_backlog.py until the writers pause or the history is read.
-The store never waits for the history and does not depend on it. If files are overwritten too fast to be recorded, or if
-recording fails, the history reports a gap.
+The event loop only collects changes. Once a second, a worker thread writes them to the history database
+(cfs/io/history_database.py). Under heavy write load, they are queued in a backlog (cfs/io/history_backlog.py) until the
+load drops or the history is read. The store never waits for the history and does not depend on it. If files are
+overwritten too fast to be recorded, or if recording fails, the history reports a gap.
 
     history = History(path, log)
     history.start(loop, revision, loaded)    # after the store has been loaded
     history.on_tree_changed(event)
-    history.stop()                           # in the loop
+    history.stop()                           # on the event loop
     history.close()                          # blocking; writes the collected changes first
 """
 
@@ -65,7 +65,7 @@ _CLOSING = 3.0  # seconds for recording the backlog at shutdown; the next start 
 
 
 class History:
-    """The history of one node's tree. Except for `close`, nothing blocks."""
+    """The change history of one node's tree. `close` is the only method that blocks."""
 
     def __init__(self, path: Path, log: Log) -> None:
         self._path = path
@@ -83,10 +83,11 @@ class History:
         self._writing: Future[None] | None = None
 
     def start(self, loop: asyncio.AbstractEventLoop, revision: int | None, loaded: Sequence[TreeChanged]) -> None:
-        """Start recording.
+        """Start recording changes to the tree.
 
-        revision: the tree's revision; None if the store is damaged or missing, and another tree will replace it.
-        loaded:   the changes made while the store was loaded. The last ones may not have been recorded before a crash.
+        revision: the tree's revision; None if the store is damaged or missing and is going to be replaced.
+        loaded:   the changes that were replayed from the log at startup. After a crash, the history may lack the last
+                  few of them.
         """
         self._loop = loop
         self._revision = self._written_revision = revision or 0
@@ -102,7 +103,7 @@ class History:
         self._run(resume)
 
     def on_tree_changed(self, event: TreeChanged) -> None:
-        """Collect the changes of one operation."""
+        """Collect one operation's changes, to be written to the history later."""
         changes = event.changes
         self._revision = changes[-1].revision
         moves = _moves_of(event)
@@ -162,15 +163,15 @@ class History:
             self._writing = self._run(partial(self._write, batches, busy))
 
     def stop(self) -> None:
-        """Stop the timer. The event loop must call this if another thread is going to call `close`."""
+        """Stop the periodic writes. If `close` will run on another thread, call this on the event loop first."""
         if self._writes is not None:
             self._writes.stop()
             self._writes = None
 
     def close(self) -> None:
-        """Write the collected changes and the backlog to the database, and close it. Blocks.
+        """Write the collected changes and the backlog to the database, then close the database. This call blocks.
 
-        The backlog is written now because an older version of clusterd would ignore it.
+        The backlog is not left for the next start, because an older version of clusterd would ignore it.
         """
         self.stop()
         self._write_collected()
@@ -207,7 +208,10 @@ class History:
     # --- the worker thread ---------------------------------------------------------------------------------------
 
     def _write(self, batches: list[HistoryBatch], busy: bool, database: HistoryDatabase) -> None:
-        """Add changes to the backlog if the tree is busy or the backlog is not empty; else write to the database."""
+        """Write changes to the history database, or queue them in the backlog.
+
+        They are queued if the tree is changing rapidly (`busy`), or if the backlog already contains changes.
+        """
         backlog = self._open_backlog()
         if busy or backlog:
             size = size_of(batches)
@@ -219,9 +223,9 @@ class History:
         _record(database, batches)
 
     def _record_backlog(self, database: HistoryDatabase, seconds: float = math.inf, rests: bool = False) -> None:
-        """Move changes from the backlog to the database, for at most about `seconds`.
+        """Move changes from the backlog to the database, stopping after roughly `seconds`.
 
-        rests: pause often to leave the CPU to other programs. Use this if no reader or shutdown is waiting.
+        rests: True to pause often and leave the CPU to other programs. Use it unless a reader or a shutdown is waiting.
         """
         end = time.monotonic() + seconds
         while self._open_backlog() and time.monotonic() < end:
@@ -241,7 +245,7 @@ class History:
         return log_failure(self._worker.submit(partial(self._try, write)))
 
     def _try(self, write: Callable[[HistoryDatabase], None]) -> None:
-        """Call `write` with the database. On an error, its changes are lost, and the next write records a gap."""
+        """Call `write` with the database. If the call fails, its changes are lost, and the next write records a gap."""
         try:
             self._call(write)
         except _ERRORS as error:
@@ -253,7 +257,10 @@ class History:
             self._failed = False
 
     def _call(self, action: Callable[[HistoryDatabase], _T]) -> _T:
-        """Call `action` with the database, opening it if necessary. Delete a damaged or unknown-format database."""
+        """Call `action` with the history database, opening the database first if necessary.
+
+        If the database turns out to be damaged or in an unknown format, delete it.
+        """
         try:
             if self._database is None:
                 if not self._path.exists():  # an operator may have deleted it
@@ -297,7 +304,7 @@ def _remove_backlog(path: Path) -> None:
 
 
 def remove_history(path: Path) -> None:
-    """Delete a history, its backlog and SQLite's files beside it."""
+    """Delete a history database, along with its backlog and SQLite's auxiliary files."""
     _remove_backlog(path)
     for suffix in ("", "-wal", "-shm"):
         path.with_name(path.name + suffix).unlink(missing_ok=True)

@@ -1,10 +1,12 @@
-"""Queues changes on disk until they are recorded in the history's database.
+"""Queues changes on disk until they are recorded in the history database.
 
-Recording a version updates two indexes and writes several pages twice. Appending it to a file costs a fraction of that.
-While many files are written, their changes therefore wait here, so that the history does not slow the writers down.
+Recording a file version in the database updates two indexes and writes several pages twice. Appending the version to a
+plain file is much cheaper. Under heavy write load, changes are therefore queued here, so that the history does not slow
+down the writers.
 
-Each `add` creates one file in the backlog's directory, named after its first revision. docs/internals/store-format.md
-has the format. The files are not synced. A lost or damaged file leaves a gap in the history.
+Each `add` creates one file in the backlog's directory, named after the first revision in that file. The format is
+described in docs/internals/store-format.md. The files are not synced. A lost or damaged file causes a gap in the
+history.
 """
 
 from __future__ import annotations
@@ -42,7 +44,7 @@ class HistoryBacklog:
     """A queue of changes in a directory. Its methods block and raise OSError. Only one thread at a time may use it."""
 
     def __init__(self, directory: Path) -> None:
-        """Find the changes that an earlier process has left. The directory is created when it is needed."""
+        """Open the backlog, including any changes left by an earlier process. The directory is created on demand."""
         self._directory = directory
         self._files = deque((path, path.stat().st_size) for path in sorted(directory.glob("*.changes")))
 
@@ -77,7 +79,7 @@ class HistoryBacklog:
         self._files.append((path, size + _CRC.size))
 
     def oldest(self) -> list[HistoryBatch]:
-        """Return the changes of the oldest file; none if it is missing, damaged or has an unknown format."""
+        """Return the changes in the oldest file, or [] if the file is missing, damaged or in an unknown format."""
         try:
             data = memoryview(self._files[0][0].read_bytes())
         except OSError:
@@ -88,10 +90,10 @@ class HistoryBacklog:
         return _decode(body[len(_MAGIC) :])
 
     def remove_oldest(self) -> None:
-        """Remove the oldest file.
+        """Remove the oldest backlog file.
 
-        If the backlog is now empty, sync its directory. The history may be rewound next and reuse these revisions, so
-        the removed files must not reappear after a crash.
+        If the backlog is now empty, sync its directory, so that removed files cannot reappear after a crash. This
+        matters because the history may later be rewound, which reuses the revision numbers in those files.
         """
         self._files[0][0].unlink(missing_ok=True)
         self._files.popleft()
@@ -100,14 +102,14 @@ class HistoryBacklog:
 
 
 def size_of(batches: Sequence[HistoryBatch]) -> int:
-    """Return about how many bytes these changes need in the backlog."""
+    """Estimate how many bytes these changes would take up in the backlog."""
     size = sum(_ITEM_BYTES + len(entry.path) + entry.size for batch in batches for _, entry in paced(batch.replaced))
     moves = (move for batch in batches for move in batch.moves)
     return size + sum(_ITEM_BYTES + len(move.path) + len(move.to or "") for move in paced(moves))
 
 
 def _encode(batches: Sequence[HistoryBatch]) -> Iterator[bytes]:
-    """Yield the file's content without its checksum, in parts of about INLINE_BYTES."""
+    """Yield the content of a backlog file in chunks of about INLINE_BYTES, excluding the checksum."""
     pack = msgpack.Packer().pack
     parts, size = [_MAGIC], 0
     for item in paced(_items_of(batches), REST):
@@ -120,7 +122,10 @@ def _encode(batches: Sequence[HistoryBatch]) -> Iterator[bytes]:
 
 
 def _items_of(batches: Sequence[HistoryBatch]) -> Iterator[object]:
-    """Yield the items to encode in a backlog file. Large contents are split, because one large copy blocks threads."""
+    """Yield the items to write to a backlog file.
+
+    The content of a large file is split into several items, because copying it all at once would block other threads.
+    """
     for batch in batches:
         yield _BATCH, batch.first, batch.last
         for until, one in batch.replaced:

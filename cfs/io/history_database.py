@@ -1,14 +1,14 @@
 """Stores earlier versions of the tree's entries in SQLite.
 
-Only versions that are no longer in the tree are stored. A new file therefore costs nothing, and the current versions
-come from the tree itself.
+Only versions that are no longer in the tree are stored. Creating a file therefore adds nothing to the history. Current
+versions are read from the tree itself.
 
-    versions   one row per entry that was changed or removed; it was in the tree from `revision` to `until` - 1
+    versions   one row per version that was overwritten or removed; it was in the tree from `revision` to `until` - 1
     moves      one row per rename or removal, because these cannot be derived from `versions`
     gaps       revisions whose changes are missing: not recorded, skipped by a resync, or deleted because of their age
     meta       the last revision recorded
 
-The file may be lost or damaged without harm to the store. It is written without waiting for the disk.
+Losing or damaging this database does not harm the store, so writes to it do not wait for the disk.
 """
 
 from __future__ import annotations
@@ -78,10 +78,11 @@ class PastChange:
     """One change in the history of a path.
 
     writer: the node that made the change; None if that is unknown.
-    time:   Unix nanoseconds, as set by the client.
+    time:   the time of the change in Unix nanoseconds, as set by the client.
     size:   the size after the change; None if the entry was removed.
     new:    True if the change created the entry.
-    until:  for an earlier version of the requested file itself, the revision that replaced it; otherwise 0.
+    until:  the revision that replaced the version written by this change. It is 0 if that version is still current, or
+            if the change is not a write to the requested file itself.
     gap:    True if changes between this one and the previous one may be missing.
     """
 
@@ -98,7 +99,7 @@ class PastChange:
 
 
 def _columns_of(entry: Entry, until: int, now: int) -> Columns:
-    """Return a row of `versions`, without its data."""
+    """Return the column values for a row of the `versions` table, excluding the file content."""
     identity = (None, entry.path, entry.revision, until, entry.type, entry.created)
     return *identity, entry.mtime, entry.writer, now, entry.size
 
@@ -107,9 +108,9 @@ class HistoryDatabase:
     """An open history. Its methods block and raise sqlite3.Error or OSError. Only one thread at a time may use it."""
 
     def __init__(self, path: Path, most: int = MAX_BYTES) -> None:
-        """Open the file, or create it.
+        """Open the database file, creating it if necessary.
 
-        most: its maximum size in bytes. It also takes at most a quarter of the disk space that is available.
+        most: the maximum file size in bytes. The file is also limited to a quarter of the available disk space.
         """
         self._path = path
         self.most = most
@@ -162,10 +163,12 @@ class HistoryDatabase:
             self._set_revision(batch.last)
 
     def resume(self, revision: int) -> None:
-        """Align the history with the tree after a start: delete later changes, or record a gap for missing ones.
+        """Bring the history in line with the tree after a restart.
 
-        revision: the tree's revision. Later changes will be applied again, because they were not yet known to be
-                  committed.
+        If the history is behind the tree, record a gap. If it is ahead, delete the extra changes. At startup, the store
+        does not yet know that those changes are committed, and it will apply them again later.
+
+        revision: the tree's revision.
         """
         with self._sql:
             self._sql.execute("BEGIN")
@@ -177,9 +180,9 @@ class HistoryDatabase:
     def replace_tree(
         self, old_revision: int, old: Mapping[str, Entry], revision: int, new: Mapping[str, Entry], now: int
     ) -> None:
-        """Record that another tree has replaced the old one: all changes in between appear as one step.
+        """Record that the whole tree has been replaced. All differences between the two trees appear as one step.
 
-        old: the old tree's entries. They are drained, because freeing a large tree at once would block other threads.
+        old: the old tree's entries. They are freed gradually, because freeing them at once would block other threads.
         """
         if revision < self.revision:  # these revisions will be used again, for other changes
             self.resume(revision)
@@ -247,7 +250,7 @@ class HistoryDatabase:
     # --- deleting ------------------------------------------------------------------------------------------------
 
     def prune(self, now: int) -> None:
-        """Delete versions older than MAX_AGE, and the oldest ones while the file is too large."""
+        """Delete versions older than MAX_AGE. If the database is still too large, delete more, oldest first."""
         size = self._pragma("page_count") * self._pragma("page_size")
         most = min(self.most, (size + shutil.disk_usage(self._path.parent).free) // 4)
         while rows := self._sql.execute("SELECT id, recorded, size FROM versions ORDER BY id LIMIT 100").fetchall():
@@ -278,12 +281,13 @@ class HistoryDatabase:
     def log(
         self, path: str, live: Collection[Entry], limit: int, show: Callable[[PastChange], PastChange | None]
     ) -> list[PastChange]:
-        """Return the latest changes to an entry and everything below it, newest first.
+        """Return the latest changes to `path` and its descendants, newest first.
 
-        Follow renames of `path`, except those that replaced another file, as editors do to save a file.
+        If the entry was renamed, include the changes under its earlier names. Do not follow a rename that overwrote
+        another file, because editors save files by renaming a temporary file over the original.
 
         live: the tree's current entries.
-        show: returns the part of a change that the caller may see, or None.
+        show: a function that takes a change and returns the part that the caller may see, or None to hide the change.
         """
         found: list[PastChange] = []
         name: str | None = path
@@ -359,14 +363,14 @@ class HistoryDatabase:
         return self._sql.execute(sql, (first, last)).fetchone() is not None
 
     def at(self, path: str, revision: int, live: Collection[Entry], after: str = "") -> tuple[list[Entry], bool]:
-        """Return a page of the entries at or below `path` as of a revision, sorted by path, and True if more follow.
+        """Return one page of the entries that were at or below `path` at `revision`, and whether more pages follow.
 
-        If `path` had another name at that revision, the entries are returned under that name.
+        The entries are sorted by path. If `path` had another name at that revision, they are returned under that name.
 
         revision: a value above the latest revision selects the current state.
         after:    return only paths that sort after this one.
 
-        Raises NoSuchEntry if the entry did not exist, and Refused if the history of that revision is incomplete.
+        Raises NoSuchEntry if the entry did not exist. Raises Refused if the history of that revision is incomplete.
         """
         revision = min(revision, self.latest)
         name, upper = path, _LAST
@@ -396,7 +400,10 @@ class HistoryDatabase:
         return taken, False
 
     def _find(self, path: str, revision: int, live: Collection[Entry]) -> dict[str, int | Entry]:
-        """Return path -> row id or current entry, for everything that was at or below `path` at a revision."""
+        """Find all entries that were at or below `path` at `revision`.
+
+        Return a dict that maps each path to a row id in `versions`, or to the current entry if it has not changed.
+        """
         below, values = _subtree("path", path)
         sql = f"SELECT path, id FROM versions WHERE {below} AND revision <= ? AND until > ? ORDER BY id"
         found: dict[str, int | Entry] = dict(self._sql.execute(sql, (*values, revision, revision)))
@@ -404,9 +411,10 @@ class HistoryDatabase:
         return found
 
     def _lacks_versions(self, path: str, revision: int, found: Collection[str], live: Collection[Entry]) -> bool:
-        """Return True if anything at or below `path` existed at a revision but is not in `found`.
+        """Return True if an entry at or below `path` existed at `revision`, but is missing from `found`.
 
-        A later version shows when the entry was created. An entry that was moved may have had another path then.
+        Such entries are detected through their later versions, which record when they were created. Entries that have
+        been moved since are ignored, because they may have had another path at `revision`.
         """
         below, values = _subtree("path", path)
         sql = f"SELECT path FROM versions WHERE {below} AND revision > ? AND created <= ?"
@@ -430,7 +438,7 @@ def _directories_above(path: str) -> list[str]:
 
 
 def _subtree(column: str, path: str) -> tuple[str, tuple[str, ...]]:
-    """Return an SQL condition for `path` and everything below it, and its values."""
+    """Return an SQL condition that matches `path` and its descendants, and the parameters to bind to it."""
     if not path:
         return f"{column} >= ?", ("",)
     return f"({column} = ? OR ({column} > ? AND {column} < ?))", (path, f"{path}/", f"{path}0")  # 0 follows /

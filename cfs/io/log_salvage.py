@@ -23,11 +23,11 @@ _UNDO = {crc >> 24: (crc << 8 & 0xFFFFFFFF) | byte for byte, crc in enumerate(_C
 
 @dataclass(slots=True)
 class LogRemains:
-    """The readable parts of a log.
+    """The readable parts of a damaged log.
 
-    records:  in ascending order, possibly with gaps.
-    end:      the position of the log's last record; None if an unreadable part may have had later ones.
-    unproven: the indexes of the records whose frames were corrected, or could not be checked.
+    records:  the readable records in ascending order, possibly with gaps.
+    end:      the position of the log's last record; None if an unreadable part may have contained later records.
+    unproven: the indexes of the records whose frames were corrected or could not be checked.
     """
 
     records: list[LogRecord] = field(default_factory=list)
@@ -145,7 +145,7 @@ def _correct_frame(data: bytearray, start: int, seed: int) -> Frame | None:
 
 
 def _find_flipped_bit(data: bytearray, start: int, seed: int) -> list[int]:
-    """Return a list with the offset of the bit in `data` whose flip would make the frame match its CRC, or []."""
+    """Find the single flipped bit that explains a frame's CRC error. Return [bit offset in `data`], or [] if none."""
     magic, flags, length, check, _, _ = FRAME.unpack_from(data, start)
     first, end = start + CHECKED_FROM, start + FRAME.size + length
     if magic != MAGIC or end > len(data):

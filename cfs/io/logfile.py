@@ -1,18 +1,20 @@
 """Stores the log on disk in append-only segments. Each group of records takes one checksummed frame and one fsync.
 
-A segment `<first index>.log` begins with a header, which contains the position before its first record. Frames follow:
+A segment is a file named `<first index>.log`. Its header contains the log position that precedes its first record.
+The header is followed by frames:
 
     4 bytes magic, u8 flags, u32 body length, u32 CRC-32 of everything that follows, u32 synced, u64 commit index, body
-    body: the records, each u32 length + data. With the CUT flag, they are preceded by a u64 index, and all
-    earlier records with a higher index are dropped
+    body: the records, each as a u32 length and the data. If the CUT flag is set, the body starts with a u64 index.
+    All previously written records above that index are then dropped
 
 `synced` is the offset up to which the segment was known to be on disk when the frame was written. It distinguishes torn
-writes from corruption. A broken frame below the `synced` of a later frame was once intact on disk, so it has been
-corrupted since. In that case the log is damaged: its readable prefix is returned, and nothing is cut off. Any other
-broken frame was torn by a crash. It is cut off, because it was never reported as durable.
+writes from corruption. If a later frame's `synced` lies beyond a broken frame, the broken frame was once intact on disk
+and has since been corrupted. In that case the log is damaged: its readable prefix is returned, and nothing is cut off.
+Any other broken frame was torn by a crash. It is cut off, because it was never reported as durable.
 
-While small frames are appended, the last segment ends with up to AHEAD_BYTES of zeros. An fsync of frames that
-overwrite them need not write the file's size and blocks, and takes half the time. The zeros look like a torn frame.
+While small frames are being appended, the last segment is padded with up to AHEAD_BYTES of zeros. New frames overwrite
+this padding. An fsync then need not update the file's size or block allocation, so it takes half as long. When the log
+is read, the padding looks like a torn frame.
 
 Frames are never changed. Dropping a tail appends a CUT frame, and compaction removes whole segments from the front.
 """
@@ -50,13 +52,13 @@ _CUT = 1
 
 @dataclass(slots=True)
 class RecoveredLog:
-    """The contents of a log on disk.
+    """The contents of a log, as read from disk.
 
-    first:  the position before the first record.
-    damage: a sentence about the damage; empty if there is none.
-    cuts:   first index of a segment -> lowest index to which a CUT frame in the segment truncates. Only segments with a
-            CUT that also drops records from earlier segments are listed.
-    torn:   True if the last segment ends with a broken frame, which a crash may have left.
+    first:  the log position that precedes the first record.
+    damage: a one-sentence description of the damage; empty if there is none.
+    cuts:   the segments with a CUT frame that drops records from earlier segments. Maps each such segment's first index
+            to the lowest index to which it truncates the log.
+    torn:   True if the last segment ends with a broken frame, possibly left by a crash.
     """
 
     first: LogPosition
@@ -116,7 +118,10 @@ def encode_frame(
 
 
 def read_head(data: bytes | bytearray) -> tuple[LogPosition, int] | None:
-    """Return the position before a segment's first record and the CRC-32 of its header; None if it is broken."""
+    """Parse a segment header. Return None if it is damaged.
+
+    Otherwise, return the log position that precedes the segment's first record, and the header's CRC-32.
+    """
     head = bytes(data[: HEAD_BYTES - 4])
     if _U32.pack(zlib.crc32(head)) != data[HEAD_BYTES - 4 : HEAD_BYTES]:
         return None
@@ -205,11 +210,11 @@ def read_log(directory: Path) -> tuple[RecoveredLog, int]:
 
 
 def _read_frames(found: RecoveredLog, data: bytes, seed: int, begins: int) -> tuple[int, bool]:
-    """Add the frames of one segment to `found`.
+    """Add the records in one segment's frames to `found`.
 
-    Return the offset after the last valid frame, and True if all records are in sequence.
+    Return the offset after the last valid frame, and whether all records are in sequence.
 
-    begins: the index before the segment's first record.
+    begins: the log index that precedes the segment's first record.
     """
     at = HEAD_BYTES
     while at < len(data) and (frame := read_frame(data, at, seed)) is not None:
@@ -256,9 +261,9 @@ class LogFile:
 
     @classmethod
     def create(cls, directory: Path, after: LogPosition) -> LogFile:
-        """Create a log whose first record will follow `after`.
+        """Create an empty log that starts after the position `after`.
 
-        The names of the log's files are on disk when this returns.
+        The directory entries of the log's files are on disk when this returns.
         """
         directory.mkdir(mode=0o700, exist_ok=True)
         segment = cls._new_segment(directory, after)
@@ -266,11 +271,11 @@ class LogFile:
 
     @classmethod
     def open(cls, directory: Path, read: tuple[RecoveredLog, int] | None = None) -> tuple[LogFile | None, RecoveredLog]:
-        """Open a log, and cut off a torn frame at its end. Raises OSError.
+        """Open a log, and cut off any torn frame at its end. Raises OSError.
 
-        If the log is damaged, None is returned instead of a LogFile.
+        Return the LogFile and the log's contents. If the log is damaged, the LogFile is None.
 
-        read: the result of `read_log`, if the caller has it already.
+        read: the result of `read_log`, if the caller already has it.
         """
         found, keep = read or read_log(directory)
         if found.damage:
@@ -329,7 +334,7 @@ class LogFile:
         return read_log(self._directory)[0]
 
     def compact(self, index: int) -> None:
-        """Remove old segments that are no longer needed now that the database has reached `index`.
+        """Remove the old segments that are no longer needed, given that the database is up to date through `index`.
 
         At least RETAIN_RECORDS records or RETAIN_BYTES bytes are kept for members that have fallen behind.
         """
@@ -347,9 +352,10 @@ class LogFile:
             files.sync_path(self._directory)
 
     def repair(self) -> None:
-        """Recover after an error. Raises OSError.
+        """Make the log usable again after a disk error. Raises OSError.
 
-        Cut off everything that was not on disk, and rewrite the records that had already been reported as appended.
+        Cut off everything that had not been synced. Then rewrite any removed records that had already been reported as
+        appended.
         """
         again = self._unsynced
         for stray in set(self._directory.glob("*.log")) - {segment.path for segment in self._segments}:
@@ -369,7 +375,7 @@ class LogFile:
         os.close(self._fd)
 
     def _write_zeros(self) -> None:
-        """Fill the space after the last frame with zeros. If the disk is full, the frame is still valid."""
+        """Pad the file with zeros after the last frame. Ignore errors such as a full disk: the frame stays valid."""
         self._zeros_end = (self._size + AHEAD_BYTES) // _PAGE * _PAGE
         with contextlib.suppress(OSError):
             # Have the kernel cache single pages. Otherwise, it would count each later append as a write of all zeros.
@@ -378,7 +384,7 @@ class LogFile:
             os.pwrite(self._fd, bytes(self._zeros_end - self._size), self._size)
 
     def _cut_zeros(self) -> None:
-        """End the segment after its last frame."""
+        """Truncate the segment file to remove the zero padding after its last frame."""
         if self._zeros_end > self._size:
             os.ftruncate(self._fd, self._size)
             self._zeros_end = 0
@@ -392,7 +398,7 @@ class LogFile:
         return encode_frame(records, self._segments[-1].seed, self._synced, self.commit_index, cut)
 
     def _sync(self, end: LogPosition) -> None:
-        """Flush everything written so far to disk. `end` is the position of its last record."""
+        """Flush everything written so far to disk. `end` is the position of the last record written."""
         if self._synced < self._size:
             files.sync(self._fd)
             self._mark_synced(end)

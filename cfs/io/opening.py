@@ -22,12 +22,15 @@ _NOTHING_LEFT = "no file is readable: the tree will be empty"
 
 
 def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage]:
-    """Open the store. Return the generation to write to, the marker, and the image for the replica.
+    """Open the store. Return the generation to write to, the content of MARKER, and the image for the replica.
 
-    The generation is None if nothing may be appended to the store. Steps interrupted by a crash are completed. CURRENT
-    is restored if there is only one generation. A damaged generation is replaced if its readable parts prove that
-    nothing is lost. Nothing else is changed. Raises OSError if the directory itself cannot be read or written, and
-    StoreTooNew if a newer version of clusterd has raised the store's level (cfs/limits.py).
+    The generation is None if nothing may be appended to the store. Only these repairs are made on disk:
+    - Steps that a crash interrupted are completed.
+    - The CURRENT file is restored if there is only one generation.
+    - A damaged generation is rebuilt if its readable parts prove that nothing is lost.
+
+    Raises OSError if the directory itself cannot be read or written. Raises StoreTooNew if a newer version of clusterd
+    has raised the store's feature level (cfs/limits.py).
     """
     marker, doubt = _read_marker(root)
     existing = generations.list_numbers(root)
@@ -102,7 +105,10 @@ def _find_current(root: Path, existing: list[int]) -> int | None:
 
 
 def _open_generation(root: Path, number: int) -> tuple[Generation | None, StoreImage]:
-    """Return the generation and its image. If it is damaged, return None and its readable parts."""
+    """Open a generation. Return the open generation and a StoreImage of its contents.
+
+    If the generation is damaged, return None and an image of its readable parts.
+    """
     path = generations.generation_path(root, number)
     try:
         database, loaded = open_database(path / "tree.db")
@@ -159,7 +165,10 @@ def _repair(
 
 
 def open_database(path: Path, only_read: bool = False) -> tuple[Database, DatabaseContent]:
-    """Open and verify a database. Raises DatabaseDamaged, or StoreTooNew if it needs a newer version of clusterd."""
+    """Open and verify a database.
+
+    Raises DatabaseDamaged if it is missing or corrupt. Raises StoreTooNew if it needs a newer version of clusterd.
+    """
     if not path.exists():
         raise DatabaseDamaged(f"{path.name} is missing")
     try:

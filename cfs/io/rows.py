@@ -1,7 +1,7 @@
-"""Inserts files into SQLite without delaying other threads.
+"""Inserts file contents into SQLite without delaying other threads.
 
-Several small files are inserted by one statement, because the thread competes for the interpreter lock after each
-statement. Large files are inserted in parts, because no other thread can run while SQLite copies a bound value.
+Small files are inserted several per statement, because the thread must compete for the GIL after each statement. Large
+files are inserted in parts, because no other thread can run while SQLite copies a bound value.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ Columns = tuple[object, ...]
 def insert_rows(
     sql: sqlite3.Connection, verb: str, table: str, rows: Iterable[tuple[Columns, Content]], rest: float = 0.0
 ) -> None:
-    """Insert rows in their order. The caller must have begun a transaction.
+    """Insert rows in the given order. The caller must have begun a transaction.
 
     verb: INSERT OR FAIL, or INSERT OR REPLACE.
-    rows: the values of all columns but the last, and the file's content for the last.
+    rows: one pair per row: the values of the leading columns, and the file content, which goes into the last column.
     rest: see `paced`.
     """
     values: list[object] = []
@@ -53,7 +53,10 @@ def _insert_together(sql: sqlite3.Connection, verb: str, table: str, values: lis
 
 
 def _insert_in_parts(sql: sqlite3.Connection, verb: str, table: str, row: Columns, data: Content) -> None:
-    """Insert one large row. Cache spilling is disabled meanwhile, because SQLite would first write zeros to disk."""
+    """Insert one large row as a zero-filled blob, then write its content in parts.
+
+    Cache spilling is disabled during the insert. Otherwise, SQLite would write the zeros to disk before the content.
+    """
     sql.execute("PRAGMA cache_spill = 0")
     try:
         made = sql.execute(f"{verb} INTO {table} VALUES ({'?,' * len(row)} zeroblob(?))", (*row, len(data)))

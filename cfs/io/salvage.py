@@ -1,8 +1,10 @@
 """Collects everything that is readable in a damaged generation, and describes what may be missing.
 
-The tree comes from the database if the database matches its digest, or else from the log if the log starts at the first
-record. Later log records are added while their chain hashes match. If neither source is complete, the tree is pieced
-together from the rows that match their checksums and from the log. Only an operator may accept such a tree.
+The tree is taken from the database if the database matches its digest. Otherwise, it is rebuilt from the log, provided
+that the log goes back to the first record. Later log records are added as long as their chain hashes match.
+
+If neither source is complete, the tree is pieced together from the log and from the rows that match their checksums.
+Only an operator may accept such a tree.
 """
 
 from __future__ import annotations
@@ -41,9 +43,11 @@ class Salvage:
 
 
 def salvage(generation: Path, origin: Lineage | None) -> Salvage:
-    """Read a generation without changing it. Raises OSError, and StoreTooNew.
+    """Read as much as possible of a damaged generation, without changing it.
 
-    origin: the lineage before the first record, if the generation began with the empty tree.
+    Raises OSError on a file system error. Raises StoreTooNew if the store needs a newer version of clusterd.
+
+    origin: the initial epochs and voter set, if the generation began with the empty tree.
     """
     log = salvage_log(generation / "log")
     intact = log.intact()
@@ -82,14 +86,17 @@ def salvage_database(path: Path, records: Iterable[LogRecord] = ()) -> DatabaseR
 
 
 def _continue(base: DatabaseContent, log: LogRemains) -> StoreImage:
-    """Return an image of `base` and the records that follow it."""
+    """Return a StoreImage with the database content `base` and the consecutive log records that follow it."""
     tail = tuple(log.following(base.position))
     committed = base.position.index + max(0, min(log.commit_index - base.position.index, len(tail)))
     return StoreImage(StoreHealth.DAMAGED, "", base.state, base.position, base.lineage, (), tail, committed)
 
 
 def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
-    """Build a partial image from the intact rows and the log. Its tree lacks entries, so it matches no other node's."""
+    """Build an incomplete StoreImage from the intact database rows and the log.
+
+    The resulting tree lacks entries, so it differs from the tree on every other node.
+    """
     if database.content is not None:
         base = database.content
         what = _name(database.lost) if database.lost else "some files"
@@ -126,10 +133,10 @@ def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
 
 
 def _add_parents(state: StateImage, paths: list[str]) -> None:
-    """Add the missing directories above these paths.
+    """Create any missing parent directories of these paths.
 
-    The directories reuse free revision numbers where possible. Raising the tree's revision would make later conditional
-    writes in the log fail.
+    The new directories get unused revision numbers from the past where possible. New numbers would raise the tree's
+    revision, and the conditional writes that follow in the log would then fail.
     """
     used = {entry.created for entry in state.entries.values()}
     unused = (number for number in count(1) if number not in used)

@@ -1,9 +1,9 @@
 """Executes the replica's disk requests (cfs/log/disk_requests.py) in order on a worker thread, and returns the answers.
 
-Appends queued together share one frame and one fsync. A checkpoint runs on its own thread, so that appends need not
-wait for SQLite. All other requests wait until the checkpoint has finished. After a disk error (full, read-only, I/O),
-all requests fail until a probe write succeeds. A probe is attempted every second. When there is nothing to do, the
-worker sleeps and the disk stays idle.
+Appends that are queued together share one frame and one fsync. A checkpoint runs on its own thread, so that appends
+need not wait for SQLite. All other requests wait until the checkpoint has finished. After a disk error (disk full,
+read-only file system or I/O error), all requests fail until a test write succeeds. A test write is attempted every
+second. When there is nothing to do, the worker sleeps and the disk stays idle.
 
     store = Store(root); image = store.open()          # blocking; before the loop runs
     store.start(loop, answers)                         # answers([(receipt, error), ...]) is called in the loop
@@ -123,10 +123,10 @@ class Store:
         return image
 
     def start(self, loop: asyncio.AbstractEventLoop, answers: AnswerCallback) -> None:
-        """Start the worker.
+        """Start the worker thread.
 
-        answers: called in `loop` with each batch of answers, in order. Receipt 0 reports that the disk has failed or is
-                 working again.
+        answers: a callback that `loop` calls with each batch of answers, in order. An answer with receipt number 0
+                 belongs to no request; it reports that the disk has failed or is working again.
         """
         # Unlike call_soon_threadsafe, this wakes the loop without holding the interpreter lock, which the loop needs.
         waiting: deque[tuple[int, str | None]] = deque()
@@ -156,9 +156,10 @@ class Store:
         self._worker.start()
 
     def submit(self, request: DiskRequest) -> None:
-        """Queue a request. Never blocks.
+        """Queue a disk request without blocking.
 
-        A MarkCommit is held back if the worker has just appended records, because the next append may follow soon.
+        A MarkCommit is delayed if the worker has just appended records. Another append is then likely to follow, and
+        can store the commit index at no extra cost.
         """
         if isinstance(request, MarkCommit):
             self._held_marks.append(request)
@@ -174,7 +175,10 @@ class Store:
                 self._queue.put(self._held_marks.pop())
 
     def close(self) -> None:
-        """Complete the queued requests, write the marker and the commit mark, and release the directory. Blocks."""
+        """Complete the queued requests, save the commit index and the MARKER file, and unlock the store.
+
+        This call blocks.
+        """
         if self._worker is not None:
             self._release_mark()
             self._queue.put(_Stop())
@@ -315,9 +319,9 @@ class Store:
             self._commit_mark_due = time.monotonic() + COMMIT_MARK_DELAY
 
     def _write_commit_mark(self) -> None:
-        """Write a frame that contains only the commit index.
+        """Append a log frame that contains only the commit index.
 
-        The frame also proves that the records before it were on disk.
+        When the log is read back, this frame also proves that the preceding records had reached the disk.
         """
         self._commit_mark_due = None
         if self._generation is None or self._commit_mark <= self._generation.log.commit_index:
@@ -360,7 +364,7 @@ class Store:
         return None
 
     def _describe_old(self, request: ReplaceStore, replaced: int | None) -> DiscardedItem | None:
-        """Return the description for quarantining the old generation, or None if it is to be deleted."""
+        """Return the description under which to quarantine the old generation, or None if it should be deleted."""
         old = self._generation
         if replaced is None or (old is not None and not request.quarantine):
             return None
@@ -436,7 +440,7 @@ class Store:
         self._answers.append((request.receipt, error))
 
     def _try_marker(self, newest: bool = False) -> None:
-        """Write the marker. If this fails, the current request still succeeds, because its own data is on disk."""
+        """Update the MARKER file. A failure does not fail the current request, whose data is already on disk."""
         try:
             if self._failure is None:
                 self._write_marker(newest=newest)
@@ -444,10 +448,10 @@ class Store:
             self._on_disk_error(problem)
 
     def _write_marker(self, position: LogPosition | None = None, newest: bool = False) -> None:
-        """Write the marker.
+        """Store this node's latest log position in the MARKER file, which is used to detect a rolled-back store.
 
-        position: the position to store; None = the end of the log on disk.
-        newest:   True if this position is known to be the newest, even if the old marker names a later one.
+        position: the position to store; None means the end of the log on disk.
+        newest:   True to overwrite the file even if it holds a later position from before a rollback.
         """
         if self._generation is None:
             return
@@ -468,7 +472,7 @@ class Store:
     # --- errors --------------------------------------------------------------------------------------------------
 
     def _on_disk_error(self, problem: Exception) -> str:
-        """Record and report a failure, and return its text. Every request fails until a probe succeeds."""
+        """Record and report a disk failure, and return the error message. Requests fail until a test write succeeds."""
         self._failure = _error_text(problem)
         self._retry_at = None  # replaced by the probe
         self._probe_at = time.monotonic() + PROBE_INTERVAL
@@ -493,9 +497,9 @@ class Store:
             self._write_commit_mark()
 
     def _probe(self) -> None:
-        """Clean up, check that the disk has space and accepts writes, and repair the end of the log.
+        """Try to recover from a disk failure. Raises OSError if the disk is still failing.
 
-        Raises OSError.
+        Remove leftover files, check that the disk has space and accepts writes, and repair the end of the log.
         """
         if self._generation is not None:
             try:
@@ -528,7 +532,7 @@ class Store:
 
 
 def _check_repair(request: ReplaceStore, old: Generation | None) -> str:
-    """Return why the copy from memory must not replace the damaged generation; "" if it may."""
+    """Return the reason the copy in memory cannot safely replace the store's damaged files, or "" if it can."""
     end = request.position
     with lower_priority():
         for record in paced(request.records):
@@ -542,7 +546,7 @@ def _check_repair(request: ReplaceStore, old: Generation | None) -> str:
 
 
 def _error_text(problem: Exception) -> str:
-    """Return the message for a disk failure. Log the traceback if the exception indicates a bug instead."""
+    """Return the error message for a failed disk request. If the exception indicates a bug, also log its traceback."""
     if not isinstance(problem, OSError | sqlite3.Error | ClusterError):
         log_exception("store: internal error, treated as a failure of the disk", problem)
     text = problem.strerror if isinstance(problem, OSError) and problem.strerror else str(problem)

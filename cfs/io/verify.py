@@ -1,9 +1,9 @@
-"""Reads the files of a running store back from the disk, with the same checks as at startup. Nothing is changed.
+"""Verifies the files of a running store by rereading them with the same checks as at startup. Nothing is changed.
 
 The daemon runs this module as a separate process, so that the check neither delays the ring nor uses locked memory.
 During the check, the log may grow, but no other file may change.
 
-    python -m cfs.io.verify DIRECTORY INDEX         prints {"damage": SENTENCE}; the sentence is empty if there is none
+    python -m cfs.io.verify DIRECTORY INDEX         prints {"damage": MESSAGE}; MESSAGE is empty if the store is intact
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _PIECE = 256 << 10
 
 
 def find_damage(root: Path, index: int) -> str:
-    """Return what is wrong with a store's files, in one sentence; "" if nothing is. Raises OSError.
+    """Return a one-sentence description of any damage to a store's files, or "" if they are intact. Raises OSError.
 
-    index: a committed log index that the daemon has on disk.
+    index: a committed log index that the daemon has written to disk. The log must reach at least this index.
     """
     for name in ("CURRENT", "MARKER"):
         _reload(root / name)

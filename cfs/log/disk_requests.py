@@ -1,18 +1,18 @@
 """Defines the replica's disk requests, and the store image that is read from disk at startup.
 
-The replica issues requests as events (`next_event`). cfs/io/store.py executes them in order; in the simulator,
-tests/sim/disk.py does. Each request has a number, its receipt. Each request except MarkCommit is answered once, with
-its receipt and an error (`Replica.on_persisted`). If the error is None, the request and every append before it are on
-disk. Otherwise, the error is a message, and no part of the request can be relied on. A Checkpoint may be answered after
-appends that were requested later.
+The replica issues requests as events (`next_event`). They are executed in order by cfs/io/store.py, or by
+tests/sim/disk.py in the simulator. Each request has a number, called its receipt. Each request except MarkCommit gets
+one answer, which consists of the receipt and an error (`Replica.on_persisted`). If the error is None, the request and
+every append before it are on disk. Otherwise, the error is a message, and no part of the request can be relied on.
+A Checkpoint may be answered after appends that were requested later.
 
-While a disk is failing (full, read-only, I/O error), every request fails. Receipt 0, which no request uses, reports the
-first failure with a message and the recovery with None. During that time, the log on disk still ends where the last
-successful answer left it, and the replica appends from there.
+While a disk is failing (full, read-only, I/O error), every request fails. Answers with receipt 0 belong to no request
+and report the disk's state. Such an answer carries an error message when the disk fails, and None when it recovers.
+After a failure, the log on disk ends with the last successful request, and the replica resumes appending from there.
 
-A working disk can also reject a single request. For example, the records may not follow the log's end, a truncation
-might drop committed records, or there may be no store yet. A second later, receipt 0 reports a recovery, and the
-replica repeats everything after the last successful answer.
+A working disk can also reject a single request. Examples are records that do not follow the log's end, a truncation
+that would drop committed records, and a request before any store exists. One second later, an answer with receipt 0
+reports a recovery. The replica then repeats everything after the last successful request.
 
 A truncation never drops records that are committed or in the database. If requested, it quarantines records before it
 drops them. A new store is complete before it replaces the old one.
@@ -29,14 +29,14 @@ from cfs.tree.entries import StateDelta, StateImage
 
 @dataclass(frozen=True, slots=True)
 class AppendLog:
-    """Appends `records`, which directly follow the end of the log. After a crash, all of them or only a prefix remains.
+    """A request to append `records`, which must directly follow the end of the log.
 
-    Appends queued together share one fsync. The store remains in its old epoch until the new epoch's EPOCH record is on
-    disk.
+    After a crash, the log may contain only a prefix of these records. Appends that are queued together share one fsync.
+    The store remains in its old epoch until the new epoch's EPOCH record is on disk.
 
-    commit_index: the highest index known to be committed, stored with the records.
-    sync:         if False (`durability: memory`), the request is answered once the records are written, before they are
-                  on disk.
+    commit_index: the highest index known to be committed. It is stored with the records.
+    sync:         False to answer the request as soon as the records are written, without waiting for an fsync
+                  (`durability: memory`).
     """
 
     receipt: int
@@ -67,19 +67,18 @@ class TruncateTail:
 
 @dataclass(frozen=True, slots=True)
 class ReplaceStore:
-    """Replaces the whole store atomically. After a crash, either the old or the new one is present and complete.
+    """A request to replace the whole store atomically. A crash leaves either the complete old store or the new one.
 
-    This request also creates a node's first store, with an empty image.
+    With an empty image, this request also creates a node's first store.
 
     image, lineage:     the state at `position`; image.index == position.index.
     records:            the log records after `position`.
     commit_index:       the highest index known to be committed, >= position.index.
-    revisions, entries: the old tree's first and last revisions and its number of entries. `fs discarded` shows them.
-                        The disk cannot provide them, because it has only the tree as of the last checkpoint and the log
-                        after it.
-    repair:             True if the new store has the same content as the old one, whose files are damaged. The request
-                        is refused unless the logs end at the same position, and the entries match their digests.
-                        Appends may be requested before it is answered: they follow either store.
+    revisions, entries: the old tree's first and last revisions and its number of entries, for `fs discarded`. The
+                        caller must supply them, because the database on disk is only as recent as the last checkpoint.
+    repair:             True if the new store is an intact copy of the old one, whose files are damaged. The request is
+                        refused unless both logs end at the same position and all entries match their digests. Later
+                        appends need not wait for the repair, because they are valid for both stores.
     """
 
     receipt: int
@@ -97,12 +96,13 @@ class ReplaceStore:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """Updates the database to `position`, so that older log records can be dropped.
+    """A request to update the database to `position`, so that older log records can be dropped.
 
-    Request a checkpoint after every CHECKPOINT_BYTES or CHECKPOINT_RECORDS of log and on shutdown, but not while idle.
+    Request a checkpoint on shutdown, and whenever the log has grown by CHECKPOINT_BYTES or CHECKPOINT_RECORDS. Do not
+    request one while the store is idle.
 
-    delta: the changes since the last checkpoint (`TreeState.take_delta`). Each delta is passed only once: after an
-           error, the disk keeps it and writes it with the next one.
+    delta: the changes since the last checkpoint (`TreeState.take_delta`). Pass each delta only once. After an error,
+           the disk worker keeps the delta and writes it together with the next one.
     """
 
     receipt: int
@@ -141,13 +141,13 @@ class StoreImage:
     """The store as found at startup.
 
     message:        one sentence for the log and the status, if health is not OK or the store was repaired.
-    state, lineage: the tree's state and its lineage at `position`.
+    state, lineage: the tree's state and its lineage (epochs and voter set) at `position`.
     retained:       the records up to `position` that are still in the log, for members that have fallen behind.
     tail:           the records after `position`, oldest first.
     commit_index:   the highest index known to be committed, >= position.index.
     existed:        True if the store is missing, but this node has had one before.
-    loss:           what a store that is not OK may lack, in one sentence.
-    partial:        True if the tree is not the one that belongs to `position`, because entries are missing.
+    loss:           if health is not OK, one sentence that describes which data may be missing.
+    partial:        True if the tree lacks entries that existed at `position`.
     """
 
     health: StoreHealth = StoreHealth.MISSING

@@ -1,8 +1,8 @@
 """Reconstructs the files written by a dropped log tail, so that an operator can recover them.
 
-Only the tail's own records are used, because the tree has changed since the tail was dropped. Therefore, if the tail
-wrote only part of a file, the rest of the file is unknown. The tail also does not show which operations were refused.
-Even if a file is shown as complete, the write may have been refused at the time.
+Only the tail's own records are used, because the tree has changed since the tail was dropped. If the tail wrote only
+part of a file, the rest of that file is therefore unknown. The tail also does not show which operations were refused,
+so a reconstructed file may come from a write that never took effect.
 """
 
 from __future__ import annotations

@@ -1,14 +1,15 @@
 """Tracks this node's disk requests, and how much of the log is known to be on disk.
 
-cfs/log/disk_requests.py defines the guarantees of the disk. This node reports records as durable only up to `on_disk`.
+cfs/log/disk_requests.py defines what the disk guarantees. `on_disk` is the last log index known to be on disk, and this
+node reports no later record as durable. `requested` is the last index that the disk has been asked to write.
 Invariants between any two calls:
-    the log's records up to `on_disk` are on disk (with `durability: memory`: written)
+    the records up to `on_disk` are on disk (with `durability: memory`, they are written but may not be synced)
     no pending truncation goes below `on_disk`
     requested >= on_disk; `flush` requests the records after `requested`
 
 A failed disk drops every unanswered request. When the disk works again, everything after `on_disk` is requested again.
 A hung disk may still execute its requests, so nothing more is requested until it answers. To limit the backlog, no
-further records are requested while MAX_OUTSTANDING bytes or more are unanswered.
+further records are requested while the pending appends total MAX_OUTSTANDING bytes or more.
 """
 
 from __future__ import annotations
@@ -46,8 +47,9 @@ class DurabilityTracker:
     """Tracks one node's disk requests, and the part of the log that they have made durable.
 
     on_disk:  the last log index that is on disk.
-    failure:  one sentence while the disk is failing, else empty.
-    rewrites: the number of requests so far that change files in another way than by appending to them.
+    failure:  the error message while the disk is failing; otherwise empty.
+    rewrites: the number of checkpoints, store replacements and repairs requested so far. Unlike appends, these requests
+              rewrite files.
     """
 
     def __init__(self, on_disk: int, committed: int, durable: bool) -> None:
@@ -120,9 +122,9 @@ class DurabilityTracker:
         self.requested = self.on_disk = min(self.on_disk, after_index)
 
     def replace_store(self, request: ReplaceStore, now: float) -> int:
-        """Request the store's replacement. Return the request's receipt.
+        """Ask the disk to replace the whole store. Return the receipt number that identifies this request.
 
-        No appends are requested until the replacement has been answered.
+        No appends are requested until the disk has answered.
         """
         receipt = self._next_receipt()
         self.replacing = True
@@ -131,7 +133,10 @@ class DurabilityTracker:
         return receipt
 
     def repair_store(self, request: ReplaceStore, now: float) -> None:
-        """Request a new copy of the store that ends at `requested`. Later appends need not wait for the answer."""
+        """Ask the disk to replace the damaged store with a new copy, whose log ends at the index `self.requested`.
+
+        Later appends need not wait for the repair to finish.
+        """
         receipt = self._next_receipt()
         self.repairing = True
         self.rewrites += 1
@@ -151,7 +156,10 @@ class DurabilityTracker:
         self._enqueue(receipt, Checkpoint(receipt, delta, position, lineage), 0, now)
 
     def probe(self, now: float) -> None:
-        """Request a test write, unless one is pending, the disk is unavailable or the store is being replaced."""
+        """Request a test write to check the disk.
+
+        Do nothing if a test write is already pending, the disk is unavailable, or the store is being replaced.
+        """
         if not self.is_unavailable(now) and not self.replacing and self.pending_since(ProbeDisk) is None:
             receipt = self._next_receipt()
             self._enqueue(receipt, ProbeDisk(receipt), 0, now)
@@ -161,7 +169,7 @@ class DurabilityTracker:
         return self._checkpointing
 
     def mark_committed(self, committed: int) -> None:
-        """Record that everything up to `committed` is committed. The disk may store this later."""
+        """Record that the log is committed up to the index `committed`. The index may be written to disk later."""
         self._committed = max(self._committed, committed)
 
     def next_request(self) -> DiskRequest | None:
@@ -237,9 +245,9 @@ class DurabilityTracker:
         return next((one.since for one in self._pending.values() if isinstance(one.request, kind)), None)
 
     def stall_deadline(self) -> float | None:
-        """Return the time from which the disk counts as hung unless it answers; None if nothing is pending.
+        """Return the time by which the disk must answer before it is considered hung; None if nothing is pending.
 
-        Checkpoints may take any amount of time, because no write waits for them.
+        Checkpoints have no deadline, because no write waits for them.
         """
         for one in self._pending.values():
             if isinstance(one.request, ReplaceStore) and not one.request.repair:

@@ -1,10 +1,11 @@
 """Holds the log in memory: the latest records, the epochs and the voter sets.
 
-A voter set (`VoterSet`) consists of the nodes that hold data, and their votes. Invariants between any two calls:
-    the records follow `base` and each other without a gap, and their chains match
-    two logs whose records at one index have the same epoch are identical up to that index
+A voter set (`VoterSet`) lists the nodes that hold data, with their votes. Invariants between any two calls:
+    the records are consecutive, start right after the position `base`, and have correct chain hashes
+    if two logs have a record with the same index and epoch, they are identical up to that index
 
-Records are removed only from the ends. `truncate` drops a tail; `compact` drops records that the tree already contains.
+Records are removed only from the ends. `truncate` drops the newest records. `compact` drops old records that have
+already been applied to the tree.
 """
 
 from __future__ import annotations
@@ -48,10 +49,11 @@ class EpochSpan(NamedTuple):
 class LogRank(NamedTuple):
     """A log's rank in a leader election.
 
-    Fields are compared in order; the log with the highest rank leads (docs/internals/store-protocol.md, "Leader").
+    The node whose log ranks highest becomes the leader (docs/internals/store-protocol.md, "Leader"). The fields are
+    compared in this order:
 
-    era:      raised only by a recovery that an operator confirmed.
-    majority: the last epoch opened by a data majority, and the last index in it.
+    era:      a counter that is incremented only by a recovery that an operator confirmed.
+    majority: the last epoch opened by a majority of the nodes that hold data, and the last log index in that epoch.
     last:     the epoch and index of the last record.
     """
 
@@ -64,7 +66,7 @@ NO_RANK = LogRank(0, NO_MARK, NO_MARK)
 
 
 class ReplicatedLog:
-    """The log records after `base`, plus the epochs and the voter set up to that point."""
+    """The in-memory log: the records after the position `base`, along with the log's epochs and voter set."""
 
     def __init__(self, base: LogPosition = START, lineage: Lineage | None = None) -> None:
         """Create a log without records.
@@ -103,7 +105,7 @@ class ReplicatedLog:
     def _add(self, record: LogRecord) -> None:
         """Append a record whose chain hash is known to be correct.
 
-        Checking the hash again would account for half the cost of a small write.
+        The hash is not verified again, because that would account for half the cost of a small write.
         """
         if record.kind is RecordKind.EPOCH:
             epoch = EpochRecord.decode(record.body)
@@ -146,7 +148,7 @@ class ReplicatedLog:
         return dropped
 
     def compact(self, upto_index: int) -> None:
-        """Drop the records up to `upto_index` (<= end.index). The tree must contain all of them."""
+        """Drop the records up to `upto_index` (<= end.index). They must already have been applied to the tree."""
         drop = upto_index - self.base.index
         if drop <= 0:
             return
@@ -184,21 +186,21 @@ class ReplicatedLog:
 
     @property
     def origin(self) -> RingId:
-        """The id of the ring on which the empty tree was created, or NO_RING. This id identifies the log's history.
+        """The id of the ring on which the empty tree was created, or NO_RING. Logs with a common history share it.
 
-        The origin is stored as the first epoch, with first index 0 and no log record.
+        The origin is stored as the first epoch. That epoch starts at index 0 and has no log record.
         """
         return self._epochs[0].ring_id if self._epochs else NO_RING
 
     def epoch_at(self, index: int) -> RingId:
-        """Return the epoch of the record at `index`, if known; NO_RING before the first epoch."""
+        """Return the epoch of the record at `index`, or NO_RING if `index` precedes all known epochs."""
         for epoch in reversed(self._epochs):
             if epoch.first_index <= index:
                 return epoch.ring_id
         return NO_RING
 
     def is_narrow(self, index: int) -> bool:
-        """Return True if the record at `index` was logged in a narrow epoch."""
+        """Return True if the record at `index` was logged in a narrow epoch: one opened without a data majority."""
         epoch = self.epoch_at(index)
         return any(known.ring_id == epoch and known.kind is EpochKind.NARROW for known in reversed(self._epochs))
 
@@ -206,7 +208,7 @@ class ReplicatedLog:
         return LogRank(self.era, self._majority_at(self.end.index), (self.end.epoch, self.end.index))
 
     def _majority_at(self, index: int) -> Mark:
-        """Return the last epoch up to `index` that is not narrow, and the last index in it."""
+        """Return the epoch and index of the last record at or before `index` that is not in a NARROW epoch."""
         end = index
         for epoch in reversed(self._epochs):
             if epoch.first_index > index:
@@ -217,9 +219,10 @@ class ReplicatedLog:
         return NO_MARK
 
     def holder_marks(self) -> dict[NodeId, Mark]:
-        """Return the last known majority mark (see LogRank) of each node that has ever been a holder.
+        """Return the latest epoch and index that each node is known to have had on disk (see `LogRank.majority`).
 
-        A holder is a node that had the state on disk when an epoch was opened.
+        This is derived from the epochs, each of which lists the nodes that had the store's state on disk when it was
+        opened. Nodes that no epoch lists are omitted.
         """
         found: dict[NodeId, Mark] = {}
         for epoch in reversed(self._epochs):
@@ -230,9 +233,10 @@ class ReplicatedLog:
         return found
 
     def proof_of(self, node: NodeId, on_disk: int) -> Proof:
-        """Return the era and ring of the newest epoch up to index `on_disk` that lists `node` as a holder.
+        """Return the era and ring id of the newest epoch that lists `node` as having the store's data.
 
-        Narrow epochs, including those of local mode, are skipped: other nodes may have acknowledged writes meanwhile.
+        Only epochs that start at or before the index `on_disk` are considered. NARROW epochs, including those of local
+        mode, are skipped. They had no data majority, so other nodes may have acknowledged writes at the same time.
         """
         for epoch in reversed(self._epochs):
             if epoch.first_index <= on_disk and node in epoch.holders and epoch.kind is not EpochKind.NARROW:
@@ -269,9 +273,9 @@ class ReplicatedLog:
         return active if change is None else change[1]
 
     def voter_sets(self, committed: int) -> VoterSets:
-        """Return the active voter set and the pending change.
+        """Return the active voter set and the uncommitted change to it.
 
-        The change consists of its log index and the new voter set. It is None if no change is waiting to be committed.
+        The change is a pair of its log index and the new voter set, or None if there is no such change.
         """
         if self._voter_sets is None:  # cached: needed several times per message, rarely changed
             self._voter_sets = self._voter_sets_at(self.end.index)
@@ -279,7 +283,7 @@ class ReplicatedLog:
         return self._voter_sets if change is None or change[0] > committed else (change[1], None)
 
     def _voter_sets_at(self, upto: int) -> VoterSets:
-        """Return the voter set before the last change up to index `upto`, and that change."""
+        """Find the last change to the voter set up to index `upto`. Return the previous voter set and that change."""
         active = self._base_voter_set
         pending: tuple[int, VoterSet] | None = None
         for index, mark in self._voter_set_events:

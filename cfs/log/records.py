@@ -123,7 +123,7 @@ def highest_level(records: Iterable[LogRecord]) -> int:
 
 
 class EpochKind(IntEnum):
-    """The authority under which an epoch was opened.
+    """The basis on which an epoch was opened, such as a data majority or the arbiter's vote.
 
     Epochs opened in local mode are NARROW (cfs/replication/leader_choice.py).
     """
@@ -136,13 +136,13 @@ class EpochKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class EpochRecord:
-    """Records the opening of a primary.
+    """The first log record of an epoch. It is written when the members of a ring start to accept writes.
 
     ring_id:     identifies the epoch.
-    parent:      the epoch that it continues; NO_RING for the first.
+    parent:      the previous epoch; NO_RING for the first.
     first_index: the log index of this record.
-    voter_set:    the version of the active voter set.
-    era:         raised only by a recovery that an operator confirmed.
+    voter_set:   the version of the active voter set.
+    era:         a counter that is incremented only by a recovery that an operator confirmed.
     holders:     sorted ids of the members that had the state on disk when the epoch was opened.
     """
 

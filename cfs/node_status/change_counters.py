@@ -1,7 +1,7 @@
-"""Counts changes to certain files, the members and the guests, so that programs can tell when to reread them.
+"""Counts changes to certain files, to the membership and to the guests, so that programs know when to reread them.
 
 The counters are shown in `.version`, `.members` and `.vmlist`. They are reset when the daemon restarts, so a program
-must compare `starttime` first. They increase with every change, and sometimes even when nothing has changed.
+must first check whether `starttime` has changed. They increase with every change, and sometimes without one.
 """
 
 from __future__ import annotations
@@ -50,16 +50,16 @@ class ChangeCounters:
         self._last_members: object = None
 
     def update_members(self, members: object) -> None:
-        """Count a change if `members` has changed since the previous call.
+        """Increment the membership counter if `members` differs from the value in the previous call.
 
-        members: everything that is shown about the members.
+        members: all the information that is shown about the members.
         """
         if members != self._last_members:
             self._last_members = members
             self.members += 1
 
     def on_changes(self, changes: Iterable[TreeChange]) -> None:
-        """Count changes to the tree."""
+        """Increment the counters of the files and guests that these tree changes affect."""
         for change in changes:
             if change.to is None:
                 self._count_change(change.path, change.op == "rm")
@@ -68,7 +68,7 @@ class ChangeCounters:
                 self._count_change(change.to, False)
 
     def on_replaced(self) -> None:
-        """Count a change to every file and guest, because the whole tree has been replaced."""
+        """Increment the counters of all files and guests, because the whole tree has been replaced."""
         for path in self.files:
             self.files[path] += 1
         self._count_all_guests()

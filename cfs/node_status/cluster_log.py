@@ -1,10 +1,10 @@
 """Keeps the cluster log: messages for operators, written by programs on all nodes. The log is the same on every node.
 
-Each node's entries are limited separately, and so are those of each author (log_shares.py).
-clusterd/state/cluster_log_file.py keeps a copy on disk.
+The number of entries is limited per node and per author (log_shares.py). clusterd/state/cluster_log_file.py keeps a
+copy of the log on disk.
 
-An entry's number is the time at which it was written, in microseconds. If necessary, it is increased to exceed the
-number of the node's previous entry. The numbers determine the order of the log and which entries are kept.
+Each entry's number is its timestamp in microseconds, increased if necessary to exceed the number of the node's previous
+entry. The numbers determine the order of the log and which entries are kept.
 
 The same entries always produce the same log, regardless of duplicates or arrival order.
 """
@@ -57,7 +57,11 @@ class ClusterLogEntry:
     text: str
 
     def encode(self) -> bytes:
-        """Encode the entry: u64 number, u64 time, u32 pid, u8 priority, user and tag (each after a u8 length), text."""
+        """Encode the log entry.
+
+        The fields are: u64 number, u64 time, u32 pid, u8 priority, user, tag, text. The user and the tag are each
+        preceded by a u8 length.
+        """
         user, tag = self.user.encode(), self.tag.encode()
         head = _HEAD.pack(self.number, self.time, self.pid, self.priority)
         return b"".join((head, bytes((len(user),)), user, bytes((len(tag),)), tag, self.text.encode()))
@@ -147,7 +151,7 @@ class NodeLog:
         return found
 
     def newest(self, since: int, matches: Callable[[bytes], bool]) -> Iterator[StoredEntry]:
-        """Yield the entries that match, newest first. since: the lowest number to yield."""
+        """Yield the matching entries whose number is at least `since`, newest first."""
         for position in range(len(self._entries) - 1, bisect_left(self._entries, since, key=_number) - 1, -1):
             entry = self._entries[position]
             if matches(entry[2]):
@@ -190,7 +194,7 @@ class ClusterLog:
         return number, data
 
     def merge_copy(self, node: NodeId, entries: Iterable[bytes]) -> Iterator[ClusterLogEntry]:
-        """Merge another copy of a node's log. Yield the entries that this copy lacked.
+        """Merge entries from another copy of a node's log into the local copy. Yield the entries that were added.
 
         Raises WireError for an invalid entry.
         """
@@ -203,7 +207,7 @@ class ClusterLog:
     def newest(
         self, count: int = DEFAULT_COUNT, selected: LogFilter | None = None
     ) -> list[tuple[NodeId, ClusterLogEntry]]:
-        """Return the newest entries of all nodes that match the filter, newest first, each with its node."""
+        """Return the newest `count` matching entries across all nodes, as (node, entry) pairs, newest first."""
         selected = selected or LogFilter()
         matches = selected.matcher()
         since = selected.since or 0  # a number is never less than the time

@@ -32,7 +32,7 @@ class LogFilter:
     accepts_tag: Callable[[str], bool] | None = None
 
     def matcher(self) -> Callable[[bytes], bool]:
-        """Return a function that returns True for the encoded entries to select, regardless of the node."""
+        """Return a predicate that tests an encoded log entry against this filter. It does not check the node."""
         user, accepts_tag = self.user.encode(errors="replace"), self.accepts_tag
         since, until = _encode_time(self.since or 0), _encode_time(_NEVER if self.until is None else self.until)
 

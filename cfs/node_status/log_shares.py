@@ -1,11 +1,11 @@
-"""Decides which entries of a node's log are kept, so that a flood displaces only entries of its own kind.
+"""Limits the size of a node's log, so that a flood of entries from one source does not push out all other entries.
 
-The entries of one user with one tag form a *share*. Shares belong to pools of fixed sizes: one for root and the daemon,
-one for all other users, and one for long entries, which only root can write. A full pool drops the oldest entry of
-its largest share.
+Entries with the same user and tag form a *share*. Shares are grouped into three fixed-size pools. One is for root and
+the daemon, and one is for all other users. The third is for long entries, which only root can write. A full pool drops
+the oldest entry of its largest share.
 
-Sizes are counted in entries, not bytes. This makes the result independent of the order of arrival. It also ensures that
-a dropped entry is dropped again at once if it is received again.
+Sizes are counted in entries, not bytes, so the entries that remain do not depend on the order of arrival. For the same
+reason, an entry that was dropped once is dropped again immediately if it is received a second time.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ StoredEntry = tuple[int, NodeId, bytes]
 
 
 class Pool:
-    """A group of shares that together hold at most `limit` entries. A share holds one user's entries with one tag."""
+    """Holds at most `limit` log entries, grouped by user and tag. Each group is called a share."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -37,7 +37,10 @@ class Pool:
         self._shares: dict[tuple[bytes, bytes], list[StoredEntry]] = {}  # each sorted
 
     def add(self, key: tuple[bytes, bytes], entry: StoredEntry, most: int) -> StoredEntry | None:
-        """Add an entry to the share `key`, which holds at most `most` entries. Return the evicted entry, if any."""
+        """Add an entry under `key`, a (user, tag) pair. Return the entry that was evicted to make room, if any.
+
+        most: the maximum number of entries under this key.
+        """
         share = self._shares.setdefault(key, [])
         insort(share, entry)
         if len(share) <= most:

@@ -25,7 +25,8 @@ _ROW = struct.Struct("!HQQ")
 class StatusDigests:
     """Digests of the status data that the sender has for each node.
 
-    rows: node -> digest of its values, digest of its log entries. Nodes with neither are omitted.
+    rows: two digests per node id: one of the node's status values, and one of its log entries. Nodes that have neither
+          values nor log entries are omitted.
     """
 
     rows: dict[NodeId, tuple[int, int]]
@@ -55,9 +56,10 @@ class ValueUpdate:
 
 @dataclass(slots=True)
 class LogEntries:
-    """Encoded log entries of `node`.
+    """A message with encoded cluster log entries that were written on `node`.
 
-    floor: the number up to which the sender has dropped entries of `node`. This version always sends 0 and ignores it.
+    floor: the highest entry number that the sender has dropped from that node's log. This version of clusterd always
+           sends 0, and ignores the value that it receives.
     """
 
     node: NodeId

@@ -1,8 +1,8 @@
 """Keeps metrics for the last few minutes: the resource usage of nodes, guests and storage, as named lines of text.
 
-Metrics are kept in memory only. A program sets the status value `rrd/NAME` about every ten seconds. All nodes keep the
-lines from the last RETENTION seconds, up to the limits below. The daemon publishes its own node's metrics as
-`pve2-node/NODE`, with the same columns as pmxcfs, unless another program does so.
+Metrics are kept in memory only. A program publishes a line by setting the status value `rrd/NAME`, about every ten
+seconds. All nodes keep the lines from the last RETENTION seconds, up to the limits below. The daemon publishes its own
+node's metrics as `pve2-node/NODE`, unless another program already publishes them. It uses the same columns as pmxcfs.
 """
 
 from __future__ import annotations
@@ -47,9 +47,12 @@ class NodeMetrics:
         self._history_bytes = 0  # bytes in `_history`
 
     def add(self, key: str, text: str, now: float) -> None:
-        """Add a line. Raises BadArgument, TooLarge or QueueFull.
+        """Add a line of metrics.
 
-        key: the name without PREFIX.
+        Raises BadArgument if the line is malformed, TooLarge if it is too long, and QueueFull if the node would exceed
+        its limits on metrics.
+
+        key: the name of the metric, without PREFIX.
         """
         if not text or "\n" in text or "\0" in text or "\n" in key:
             raise BadArgument(f"metrics {key}: must be one non-empty line of text without NUL")
@@ -74,7 +77,7 @@ class NodeMetrics:
             self._history_bytes -= _size(oldest.key, oldest.text)
 
     def expire(self, now: float) -> None:
-        """Drop all names that have had no new line for RETENTION seconds."""
+        """Drop all metrics that have not been updated for RETENTION seconds."""
         for key in [key for key, line in self._newest.items() if now - line.received_at > RETENTION]:
             self._newest_bytes -= _size(key, self._newest.pop(key).text)
 
@@ -83,7 +86,7 @@ class NodeMetrics:
         return self._newest.get(key)
 
     def latest_lines(self, now: float) -> list[MetricLine]:
-        """Return the newest line of each name, sorted by name."""
+        """Return the newest line of each metric, sorted by the metric's name."""
         return sorted((line for line in self._newest.values() if now - line.received_at <= RETENTION), key=_name)
 
     def history(self, now: float) -> list[MetricLine]:

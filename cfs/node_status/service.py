@@ -1,17 +1,17 @@
 """Publishes each node's status values, metrics and cluster log entries to all other nodes.
 
-This works without a quorum and without the disk. A change is visible at once on the node that made it, and is
-sent to the other nodes as soon as possible. Nodes that were not in the ring at the time must catch up. Therefore, the
-members exchange digests of their data after each barrier:
-- If a member's copy of a node's values differs from the node's own, the node sends all its values once. Each node is
-  the sole authority on its own values: after a node restarts, the other nodes drop the values from its previous
-  process. The values of an absent node are kept as last received.
+This needs neither quorum nor a disk. A change is visible at once on the node that made it, and is sent to the other
+nodes as soon as possible. Nodes that were not in the ring at the time must catch up. The members therefore exchange
+digests of their data after each synchronization barrier:
+- If a node finds that another member has a different copy of its values, it sends all its values once. Each node is the
+  sole authority on its own values. After a node restarts, the other nodes drop the values from its previous process.
+  For an absent node, the last values received are kept.
 - If the members' copies of a node's log differ, each distinct copy is sent by the first member that reported it. All
   members merge the copies, so they end up with the same log. This is also how a restarted node gets its own entries
   back.
 
-The traffic is limited to about RATE across all members, and new data is sent first. Invalid messages are counted
-and dropped, and the amount of data kept for each configured node is limited.
+The total traffic of all members is limited to about RATE, and new data is sent first. Invalid messages are counted
+and dropped. The amount of data kept for each configured node is limited.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ Event = ValueChanged | EntryLogged
 
 
 class NodeStatus(Service):
-    """The status of all nodes.
+    """The ring service that holds the status values, metrics and cluster log entries of all nodes.
 
     Callers may read `values`, `metrics` and `log`, but must not change them.
     """
@@ -83,7 +83,7 @@ class NodeStatus(Service):
     early = True
 
     def __init__(self, me: NodeId, nodes: Iterable[NodeId], log: Log) -> None:
-        """Create the status of this node and of the configured `nodes`."""
+        """Create the service, with no data yet for this node or the configured `nodes`."""
         self.me = me
         self.values: dict[NodeId, NodeValues] = {}
         self.metrics: dict[NodeId, NodeMetrics] = {}
@@ -117,7 +117,7 @@ class NodeStatus(Service):
         self.set_nodes(nodes)
 
     def set_nodes(self, nodes: Iterable[NodeId]) -> None:
-        """Set the configured nodes. The values and metrics of all other nodes are dropped."""
+        """Set the list of configured nodes. Drop the values and metrics of nodes that are no longer configured."""
         listed = {self.me, *nodes}
         for node in sorted(listed - self.values.keys()):
             self.values[node], self.metrics[node] = NodeValues(), NodeMetrics()
@@ -127,9 +127,9 @@ class NodeStatus(Service):
     # --- changes on this node ------------------------------------------------------------------------------------
 
     def set_value(self, key: str, data: bytes, now: float) -> None:
-        """Set a value of this node. Raises BadArgument, TooLarge or QueueFull.
+        """Set one of this node's status values. Raises BadArgument, TooLarge or QueueFull.
 
-        If `key` starts with PREFIX, the value is a line of metrics, which cannot be deleted.
+        If `key` starts with PREFIX, the value is a line of metrics. Metrics cannot be deleted.
         """
         check_key(key)
         if key.startswith(PREFIX):
@@ -146,7 +146,10 @@ class NodeStatus(Service):
         self.has_output = True
 
     def update_value(self, key: str, data: bytes, now: float) -> None:
-        """Set one of the daemon's own values if it has changed. Do nothing if the node's values are at their limit."""
+        """Publish one of the daemon's own status values if it has changed.
+
+        Do nothing if this node has reached its limit on status values.
+        """
         known = self.get_value(self.me, key)
         if data != (b"" if known is None else known.data):
             with suppress(Refused):
@@ -172,7 +175,7 @@ class NodeStatus(Service):
             list(self.log.merge_copy(saved.node, saved.entries))
 
     def saved_log(self) -> list[LogEntries]:
-        """Return the whole cluster log in messages of about CHUNK bytes, from which `restore_log` restores it."""
+        """Return the whole cluster log as messages of about CHUNK bytes each, for a later call to `restore_log`."""
         found = []
         for node, log in self.log.node_logs.items():
             last = 0
@@ -242,14 +245,18 @@ class NodeStatus(Service):
             self.events.extend(ValueChanged(sender, key) for key in values.finish_snapshot())
 
     def _keeps_log(self, node: NodeId) -> bool:
-        """Return True if log entries of `node` are accepted.
+        """Return True if this node stores cluster log entries from `node`.
 
-        The limit on unconfigured nodes leaves room for all members' copies until the next barrier drops old logs.
+        Only a limited number of logs is accepted from nodes that are not configured. The limit is high enough for all
+        logs that the members send. The oldest of these logs are dropped at the next synchronization barrier.
         """
         return node in self.values or node in self.log.node_logs or len(self.log.node_logs) < 2 * MAX_RING_MEMBERS
 
     def _drop_old_logs(self) -> None:
-        """Drop the logs of removed nodes, except those with the newest entries. All members drop the same logs."""
+        """Drop the logs of removed nodes, except for the few logs with the most recent entries.
+
+        All members drop the same logs.
+        """
         logs = self.log.node_logs
         removed = sorted(logs.keys() - self.values.keys(), key=lambda node: (logs[node].last_number, node))
         kept = min(MAX_REMOVED, max(0, MAX_RING_MEMBERS - len(self.values)))  # a message has no more rows
@@ -298,7 +305,10 @@ class NodeStatus(Service):
         return False
 
     def next_event(self) -> Event | Multicast | None:
-        """Return the next event, or the next message once the ring is idle and the rate limit allows it."""
+        """Return the next queued event. If there is none, return the next message to multicast, or None.
+
+        A message is returned only if the ring is idle and the rate limit allows it.
+        """
         if self.events:
             return self.events.popleft()
         payload = self._next_payload(self._now) if self.has_output and self.ring_idle() else None
@@ -316,7 +326,7 @@ class NodeStatus(Service):
         return payload
 
     def next_timeout(self) -> float | None:
-        """Return the time at which the next message may be sent, or None if there is none or the ring is busy."""
+        """Return the earliest time to send the next message; None if there is nothing to send or the ring is busy."""
         return self._paced_until - BURST if self.has_output and self.ring_idle() else None
 
     def _next_message(self) -> Message | None:

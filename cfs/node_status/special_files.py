@@ -102,9 +102,9 @@ def format_version(
 ) -> str:
     """Return the text of `.version`.
 
-    starttime: Unix seconds.
-    files:     the counters of the observed files.
-    values:    node -> key -> counter.
+    starttime: the daemon's start time in Unix seconds.
+    files:     the change counter of each observed file, by path.
+    values:    the change counter of each status value, by node name and key.
     """
     rows = [
         f"{_text(node)}: {{ {', '.join(f'{_text(key)}: {count}' for key, count in counters.items())} }}"
@@ -119,7 +119,7 @@ def format_version(
 def format_clusterlog(entries: Iterable[tuple[str, ClusterLogEntry]], size: int = sys.maxsize) -> str:
     """Return the text of `.clusterlog`.
 
-    entries: node name and entry, newest first.
+    entries: (node name, log entry) pairs, newest first.
     size:    the maximum size of the text. The oldest entries are omitted if necessary.
     """
     rows = []
@@ -152,7 +152,7 @@ def _object(fields: list[str]) -> str:
 
 
 def _lines(rows: Iterable[str]) -> str:
-    """Return the rows as text, one per line, separated by commas."""
+    """Join the rows with commas, putting each row on its own line."""
     text = ",\n".join(rows)
     return f"{text}\n" if text else ""
 

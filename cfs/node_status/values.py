@@ -41,8 +41,8 @@ def check_key(key: str) -> None:
 class StatusValue:
     """One status value.
 
-    version: increases with each change to any of the node's values. It is meaningful only in this process.
-    stale:   True if a full list of the node's values is being received and has not included this value so far.
+    version: the node's change counter at the time this value last changed. It is meaningful only in this process.
+    stale:   True while the node is resending all its values and has not yet sent this one.
     """
 
     data: bytes
@@ -106,12 +106,12 @@ class NodeValues:
         return True
 
     def start_snapshot(self) -> None:
-        """Mark all values as stale, because the node is about to send the full list."""
+        """Mark all values as stale, because their node is about to resend all its current values."""
         for value in self._all.values():
             value.stale = True
 
     def finish_snapshot(self) -> list[str]:
-        """Delete the values that the full list did not contain. Return their names."""
+        """Delete the values that the node has not resent since `start_snapshot`. Return their names."""
         deleted = [key for key, value in self._all.items() if value.stale]
         for key in deleted:
             self._remove(key, self._all[key])

@@ -29,11 +29,11 @@ class Availability:
 
     @property
     def open(self) -> bool:
-        """True if a primary is open and this node has caught up."""
+        """True if the members have opened the store for writes, and this node has caught up with the leader."""
         return self.session.catchup.caught_up and self.session.primary.opened
 
     def write_refusal(self) -> tuple[type[Refused], str] | None:
-        """Return the class and text of the error that a write would raise now, or None."""
+        """Return the class and message of the error that a write would raise now, or None if writes are accepted."""
         reason = self.primary_refusal()
         if reason:
             return NoQuorum, reason
@@ -56,7 +56,7 @@ class Availability:
     def primary_refusal(self) -> str:
         """Return the reason for refusing writes and linearizable reads, in one sentence; empty if they are allowed.
 
-        Writes may still be refused if disks are failing.
+        Even if the result is empty, writes may still be refused because disks are failing.
         """
         primary, catchup = self.session.primary, self.session.catchup
         choice = primary.choice
@@ -103,9 +103,9 @@ class Availability:
         return record.holders if proven.issubset(record.holders) else ()
 
     def missing_writes(self) -> str | None:
-        """Return a sentence that explains why an absent or lost store may have newer writes than all members.
+        """Return a one-sentence explanation if the newest writes may exist only in an absent or lost store.
 
-        Return "" if no such store can have newer writes, and None while the members are still comparing their stores.
+        Return "" if there is no such risk. Return None while the members are still comparing their stores.
         """
         primary = self.session.primary
         choice = primary.choice

@@ -1,9 +1,11 @@
 """Transfers the leader's state to members that lack it. Each leader election creates a new CatchUp.
 
-A member whose log differs from the leader's sends NEED. The source is the leader or, if the leader has fallen behind,
-the ready member with the lowest id. The source answers one member at a time, with START and a stream of CHUNKs. The
-receiver keeps the records logged after START, and appends them after the last CHUNK. Long-running work (searching or
-building a tree, appending many records) is done incrementally (cfs/turns.py). See docs/internals/store-protocol.md,
+A member whose log differs from the leader's requests a transfer with a NEED message. The leader normally sends the
+transfer. If the leader has fallen behind, the ready member with the lowest id sends it instead. The sender serves one
+member at a time, with a START message and a stream of CHUNK messages.
+
+The receiver buffers the records logged after START, and appends them after the last CHUNK. Long-running work (searching
+or building a tree, appending many records) is done incrementally (cfs/turns.py). See docs/internals/store-protocol.md,
 "Transfer".
 """
 
@@ -28,12 +30,12 @@ RETRY_DELAY = 30.0  # seconds between further requests; the cause, such as a ful
 
 
 class CatchUp:
-    """Receives and sends transfers on this node.
+    """Receives and sends state transfers on this node.
 
     caught_up: True if this node's log equals the leader's at the current position in the total order.
-    complete:  True if the transfer has been applied, and only the kept records remain to be appended.
-    kept:      the records logged since START; None before START and once this node has caught up.
-    requests:  number of transfers requested since the leader was chosen.
+    complete:  True if the transfer has been applied, and only the records in `kept` remain to be appended.
+    kept:      a buffer for the records logged since the START message. None before START and after catching up.
+    requests:  the number of transfers requested since the leader was chosen.
     retry_at:  the time of the next request, if this node must wait; otherwise None.
     """
 
@@ -66,10 +68,10 @@ class CatchUp:
 
     @property
     def excluded(self) -> bool:
-        """True if this node's lost store must not be resynced until a data majority is present.
+        """True if this node's store is lost and must not be resynced until a data majority is present.
 
-        A store resynced without a data majority (in a narrow primary) would later be trusted, even though it might lack
-        writes that it once had.
+        Without a data majority, the resynced store might lack writes that this node once had. Later leader elections
+        would still trust that store.
         """
         choice = self._primary.choice
         return choice is not None and choice.kind is EpochKind.NARROW and self.me in choice.lost
@@ -77,7 +79,10 @@ class CatchUp:
     # --- receiver ------------------------------------------------------------------------------------------------
 
     def request_transfer(self, now: float) -> None:
-        """Request the missing state if the disk is available, or create the cluster's first store."""
+        """Request a transfer of the leader's state. At the cluster's first start, create an empty store instead.
+
+        Do nothing while this node's disk is unavailable.
+        """
         primary, store = self._primary, self._store
         choice = primary.choice
         if (
@@ -186,7 +191,10 @@ class CatchUp:
         self.run_turn(now)  # one turn is usually enough
 
     def on_chunk(self, sender: NodeId, chunk: wire.Chunk, now: float) -> bool:
-        """Handle a chunk of a transfer. Return True if only the buffered records (`kept`) remain to be appended."""
+        """Handle a chunk of a transfer.
+
+        Return True if the transfer has been applied, and only the records buffered in `kept` remain to be appended.
+        """
         primary, receiver = self._primary, self._receiver
         if chunk.number != primary.transfer_number or sender != primary.source:
             return False
@@ -218,12 +226,12 @@ class CatchUp:
             self._sender = None
 
     def send_transfers(self, quorate: bool, levels: Mapping[NodeId, int], may_open: bool) -> None:
-        """Start the next transfer if this node is the source, and send as many chunks as may be in flight.
+        """Start the next transfer if this node is the source, and send as many chunks as flow control allows.
 
         levels:   the highest store level that each member supports. A member that does not support the store's current
                   level receives nothing.
-        may_open: False if the arbiter's vote is missing. Then members with lost stores receive nothing. A copy of an
-                  older state would look good in the next leader election.
+        may_open: False if the arbiter's vote is missing. In that case, members with lost stores receive nothing. Their
+                  new stores might be outdated, but the next leader election would trust them.
         """
         primary = self._primary
         if self._sender is None and not self._starting and self._can_send(quorate):
@@ -248,8 +256,8 @@ class CatchUp:
     def _make_start(self, target: NodeId, need: wire.Need) -> wire.Start:
         """Build the START message for a transfer.
 
-        If log records alone can bring the member up to date, only log records are sent. Otherwise, the state is sent
-        first.
+        The transfer contains only log records if that is enough to bring the member up to date. Otherwise, the tree's
+        state is sent before the records.
         """
         primary, log = self._primary, self._store.log
         fork = log.last_common_index(need.tail, need.end.index)

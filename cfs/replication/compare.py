@@ -54,7 +54,10 @@ class TreeComparison:
         return self._last_compare + COMPARE_INTERVAL if _is_lowest(self.me, primary.ready) else None
 
     def update(self, caught_up: bool, now: float) -> None:
-        """Send COMPARE if it is due, and this node's digest once its tree has reached the comparison's index."""
+        """Send a COMPARE message if one is due, and answer the current comparison.
+
+        The answer is the digest of this node's tree. It is sent once the tree reaches the log index being compared.
+        """
         due = self.due(caught_up)
         if due is not None and now >= due:
             self._last_compare, self._compare_sent = now, True
@@ -82,10 +85,10 @@ class TreeComparison:
             self._store.request_sample(end)
 
     def on_tree(self, sender: NodeId, message: wire.Tree) -> tuple[NodeId, ...]:
-        """Handle a member's digest. Return the nodes with wrong trees once the last digest has arrived.
+        """Record a member's tree digest. After the last digest, return the nodes whose trees are wrong.
 
-        Nodes that have fallen behind in the meantime are ignored. A member that has not caught up ignores all digests,
-        because its own log ends at a different index.
+        Nodes that have fallen behind since the comparison started are ignored. If this node has not caught up, it
+        ignores all digests, because its own log ends at a different index.
         """
         if sender not in self._expected or message.index != self.index:
             return ()

@@ -1,7 +1,7 @@
-"""Predicts whether the store would accept writes in a smaller ring, by running the code that opens a primary.
+"""Predicts whether the store would still accept writes after some members have left the ring.
 
-This module does not duplicate the rules. It builds the remaining members' reports from the state of the open primary.
-It assumes that members that are ready now become ready again, and that all other members do not.
+The prediction runs the real leader election code instead of duplicating its rules. The remaining members' reports are
+derived from the current state. Only the members that are ready now are assumed to become ready in the smaller ring.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from transport.witness import Stores
 
 @dataclass(frozen=True, slots=True)
 class StoreForecast:
-    """The state of an open primary that can commit. Equal states have equal predictions.
+    """A snapshot of a writable store, used to predict the effect of failures. Equal snapshots give equal predictions.
 
-    stores:       the stores of all members.
-    ready:        the members that have all writes, and a disk that works.
+    stores:       the state of each member's store.
+    ready:        the members that have all writes and a working disk.
     failed_disks: the members that cannot write to their disks.
-    sets:         the active voter set, and a pending one.
-    configured:   a quorum device with a host is configured.
-    has_level:    the store has the level at which the arbiter's vote counts (cfs/limits.py).
+    sets:         the active voter set, and the pending change to it, if any.
+    configured:   True if a quorum device with an arbiter host is configured.
+    has_level:    True if the store's level is high enough for the arbiter's vote to count (cfs/limits.py).
     log:          this node's log.
     """
 
@@ -41,10 +41,10 @@ class StoreForecast:
     log: ReplicatedLog = field(compare=False)
 
     def kind(self, node: NodeId, votes: int) -> tuple[object, ...]:
-        """Return a key for grouping equivalent members: those whose stores differ at most in their votes.
+        """Return a key for grouping members whose stores are in the same state.
 
-        votes: the member's quorum votes. If a voter set gives the member a different number, the votes become part of
-               the key.
+        votes: the member's quorum votes. The key includes them only if they differ from the member's votes in the
+               active or pending voter set.
         """
         active, pending = self.sets
         store = next(each for each in self.stores.nodes if each.node == node)
@@ -53,7 +53,7 @@ class StoreForecast:
         return other_votes, node in self.ready, node in self.failed_disks, store.good, store.era, store.ring
 
     def stores_in(self, members: tuple[NodeId, ...]) -> Stores:
-        """Return the store states that a ring of these members would report to the arbiter."""
+        """Return the state of each member's store, as the arbiter would receive it if these members formed a ring."""
         primary = self._next_primary(members, ())
         assert primary.choice is not None
         stores = reported_stores(primary, primary.choice.voter_sets)
@@ -79,7 +79,7 @@ class StoreForecast:
         return primary.can_commit(self.sets)
 
     def _next_primary(self, members: tuple[NodeId, ...], unbroken: Collection[NodeId]) -> Primary:
-        """Return the primary of the next ring, once all its members have reported."""
+        """Simulate the leader election in a new ring of these members, and return the resulting Primary."""
         ring, origin = self.stores.ring, self.stores.origin
         primary = Primary(RingId(ring.seq + 1, members[0], ring.incarnation), members)
         for store in self.stores.nodes:

@@ -1,17 +1,18 @@
-"""Chooses the log that leads after a configuration change, and the kind of primary that may open.
+"""Chooses the leading log after a membership change, and decides in which mode the store may accept writes.
 
 docs/internals/store-protocol.md specifies the rules and explains why they are safe. The choice is a pure function of
 all members' reports. All members receive the reports at the same position in the total order, so they all make the same
 choice.
 
 A node in local mode (`clusterd --local`) writes alone. If the other nodes have written anything in the meantime, even
-in a narrow primary, their writes must win. If they have written nothing, the local writes must be adopted. Two rules
-ensure this:
+without a data majority, their writes must win. If they have written nothing, the local writes must be adopted. Two
+rules ensure this:
 
-- A local-mode epoch is recorded as NARROW, because no majority opened it. Therefore, it never outranks writes that a
-  majority acknowledged. (`status` shows it as forced, but EpochKind.FORCED marks the epoch of a recovery, or of a host
-  that has left its cluster.)
-- The epoch is named after its parent's ring, so it sorts after its parent but before every ring formed since.
+- A local-mode epoch is recorded as NARROW, because no majority opened it. It therefore never outranks writes that a
+  majority acknowledged. `status` shows such an epoch as forced, but its kind is not EpochKind.FORCED. That kind is used
+  only for a recovery, or by a host that has left its cluster.
+- The id of a local-mode epoch is derived from the ring id of the previous epoch. It therefore sorts after that epoch,
+  but before every ring formed since.
 """
 
 from __future__ import annotations
@@ -34,19 +35,19 @@ _INCARNATION_SHARE = 256  # each epoch of local mode uses up at most 1/256 of th
 class LeaderChoice:
     """The result of a leader election: the state from which the members of one configuration continue.
 
-    leader:      None if no primary can open; in that case, `reason` explains why in one sentence.
-    alarm:       True if an operator must decide.
+    leader:      the leading node. None if the store cannot accept writes; `reason` then explains why in one sentence.
+    alarm:       True if an operator must decide how to continue.
     first_start: True if no store exists anywhere, so an empty tree is created.
     base:        the end of the leader's log.
-    voter_set:    the active voter set in the leader's log.
+    voter_set:   the active voter set in the leader's log.
     pending:     a new voter set that is not known to be committed, with its log index; None if there is none.
-    good:        members whose stores count.
+    good:        members whose stores count toward a data majority.
     lost:        voters that are present, but whose stores do not count until they are resynced.
-    committed:   the highest index that any member reports as committed.
-    half:        True if the good stores have exactly half of the votes. The others may have newer writes.
-    witnessed:   True if a quorum device is configured, so half of the data needs the arbiter's vote.
-    rolled_back: members whose stores lack writes that they once had, according to other members. They must record this
-                 even if no primary opens.
+    committed:   the highest log index that any member reports as committed.
+    half:        True if the good stores have exactly half of the votes. The other voters may have newer writes.
+    witnessed:   True if a quorum device is configured. Half of the votes then suffice only with the arbiter's vote.
+    rolled_back: members whose stores have lost writes, according to other members. These members must record the loss
+                 even if the store does not open for writes.
     """
 
     leader: NodeId | None = None
@@ -144,7 +145,10 @@ def _has_good_store(reports: dict[NodeId, Report]) -> bool:
 
 
 def _drop_local_mode_stores(good: dict[NodeId, Report]) -> set[RingId]:
-    """Remove the stores created in local mode from `good`, unless no other store exists. Return their origins."""
+    """Remove the stores created in local mode from `good`. Return the first epochs of the removed stores.
+
+    Nothing is removed if all stores were created in local mode.
+    """
     local = {node: report.origin for node, report in good.items() if began_in_local_mode(report)}
     if len(local) == len(good):
         return set()
@@ -154,9 +158,10 @@ def _drop_local_mode_stores(good: dict[NodeId, Report]) -> set[RingId]:
 
 
 def _choose_first_start(members: tuple[NodeId, ...], reports: dict[NodeId, Report]) -> LeaderChoice:
-    """Choose the empty tree if all configured nodes are present.
+    """Choose a leader for the cluster's first start, which creates an empty tree.
 
-    No member has a log record, so nothing has ever been written.
+    This requires all configured nodes to be present. It is used only if no member has a log record, which means that
+    nothing has ever been written.
     """
     lost = [node for node, report in reports.items() if report.health is Health.LOST]
     if lost:
@@ -193,7 +198,10 @@ def _drop_rolled_back(good: dict[NodeId, Report]) -> frozenset[NodeId]:
 
 
 def _drop_different_trees(good: dict[NodeId, Report]) -> None:
-    """Among stores with the same log and applied index, remove those whose tree differs from the most common one."""
+    """Remove from `good` each store whose tree differs from the most common tree at the same log position.
+
+    Stores are compared only if they have the same log and have applied it up to the same index.
+    """
     by_position: dict[tuple[LogPosition, int], list[NodeId]] = {}
     for node, report in sorted(good.items()):
         by_position.setdefault((report.end, report.applied), []).append(node)
@@ -206,12 +214,14 @@ def _drop_different_trees(good: dict[NodeId, Report]) -> None:
 
 
 def _greatest_log(good: dict[NodeId, Report]) -> NodeId:
-    """Return the node with the top-ranked log, ignoring majority marks that no majority could have committed.
+    """Return the node whose log has the highest rank, and should therefore lead.
 
-    Without this rule, an epoch opened by a single node just before the ring broke would beat a narrow epoch with
-    acknowledged writes. A majority could have committed a mark if the voters that may have it form a data majority.
-    These are the voters that are absent, have lost their stores, or report at least that mark. In a witnessed epoch,
-    half of the votes was enough.
+    The position in `LogRank.majority` counts only if a data majority could have the record at that position. A voter
+    could have the record if it is absent, has lost its store, or reports at least that position. For an epoch opened
+    with the arbiter's vote, half of the votes are enough.
+
+    Consider an epoch that only one node logged before the ring broke. Without this rule, it would outrank writes that
+    were acknowledged without a data majority.
     """
     top = max(good, key=lambda node: (good[node].rank, -node))
     voter_set = good[top].voter_set
@@ -248,11 +258,10 @@ def _epoch_at(report: Report, index: int) -> tuple[RingId, EpochKind] | None:
 
 
 def _known_commit_index(good: dict[NodeId, Report], leader: NodeId) -> tuple[int, NodeId | None]:
-    """Return the highest committed index of the leader's log, and the member that contradicts the leader, or None.
+    """Return the highest log index that any member reports as committed, and a conflicting member or None.
 
-    The index is the highest one that any member reports as committed. A member whose log has the same era contradicts
-    the leader if it reports a committed record from a majority or witnessed epoch, and the leader's log lacks that
-    record.
+    A member conflicts with the leader if it has committed a record that the leader's log lacks. This applies only to
+    records from MAJORITY or WITNESSED epochs, and only if both logs have the same era.
     """
     lead = good[leader]
     best = 0
@@ -333,11 +342,11 @@ def _describe_primary(
 
 
 def local_mode_ring(last: RingId, me: NodeId, ring: RingId) -> RingId:
-    """Return the ring id for the next local-mode epoch: `last` with a higher incarnation.
+    """Return the ring id for the next local-mode epoch. It is `last` with a higher incarnation number.
 
-    last: the newest epoch in this node's log.
-    ring: the current configuration, in which this node is alone. Its incarnation is random. Therefore, two nodes, or
-        two runs from the same disk, use different ids even if they continue from the same epoch.
+    last: the id of the newest epoch in this node's log.
+    ring: the id of the current ring, in which this node is alone. Its incarnation number is random and goes into the
+          result. Two nodes, or two runs from the same disk, therefore get different ids from the same `last`.
     """
     if last == NO_RING:
         return RingId(0, me, max(1, ring.incarnation))
@@ -349,8 +358,8 @@ def local_mode_ring(last: RingId, me: NodeId, ring: RingId) -> RingId:
 
 
 def began_in_local_mode(report: Report) -> bool:
-    """Return True if this store's history began with an empty tree in local mode, and no majority has adopted it since.
+    """Return True if the reported store was created empty in local mode, and no majority has adopted it since.
 
-    Rings are numbered from 1. Only the origin of such a history has the number 0.
+    Real rings are numbered from 1. Only the first epoch of such a store has the ring number 0.
     """
     return report.origin != NO_RING and report.origin.seq == 0 and report.rank.majority == NO_MARK

@@ -1,9 +1,10 @@
 """Holds this node's copy of the store: the tree, the log, how much of both is on disk, and the copy's health.
 
 Invariants between any two calls:
-    state.index <= min(committed, durability.on_disk)    visible = committed, and in this node's log on disk
-    durability.on_disk <= log.end.index
-    after a restart, no reads are served until everything that may have been read before is visible again
+
+- state.index <= min(committed, durability.on_disk). A write is visible only if it is committed and on this node's disk.
+- durability.on_disk <= log.end.index.
+- After a restart, reads are refused until every write that readers may have seen earlier is visible again.
 """
 
 from __future__ import annotations
@@ -53,15 +54,15 @@ class LocalStore:
 
     committed:           the highest log index known to be committed.
     trouble:             the reason why `health` is LOST, in one sentence.
-    loss:                what a LOST store may lack, in one sentence; "" if only the other members know.
-    partial:             True if the tree of a LOST store lacks entries, so it does not belong to its log.
+    loss:                the data that a LOST store may lack, in one sentence; "" if this node cannot determine it.
+    partial:             True if the tree of a LOST store lacks entries, and therefore does not match its log.
     corrupt:             True if the store is LOST because its tree in memory is wrong.
-    damage:              what is wrong with the files of this store while they are in use; "" once they are replaced.
-    held:                True while the files are read back. Checkpoints would change them, and therefore wait.
+    damage:              the damage found in the files of the running store; "" once the files are replaced.
+    held:                True while the store's files are being verified. Checkpoints wait in the meantime.
     needs_full_transfer: True if nothing in this store can serve as the basis for a transfer.
     sampled_digest:      the tree's digest at the index passed to `request_sample`; None until the tree has reached it.
-    behind:              True if there was more to apply than fits into one turn. Call `apply` again in the next turn,
-                         not earlier.
+    behind:              True if `apply` reached its work limit before it finished. Call it again in the next iteration
+                         of the event loop, not earlier.
     """
 
     def __init__(
@@ -106,7 +107,7 @@ class LocalStore:
 
     @property
     def resolved(self) -> bool:
-        """True if everything that may have been visible before a restart or resync is visible again."""
+        """True once the tree again contains every write that readers may have seen before a restart or resync."""
         return not self._unresolved
 
     def read_refusal(self) -> str:
@@ -133,7 +134,7 @@ class LocalStore:
 
         A store that is being replaced on disk is reported as lost.
 
-        seen:             the highest claim from each of the other members.
+        seen:             for each other member, the highest log position that it has claimed to have on disk.
         device, unbroken: see QuorumDevice (cfs/replication/witness.py).
         """
         log = self.log
@@ -165,7 +166,10 @@ class LocalStore:
         )
 
     def _logged_level(self) -> int:
-        """Return the store's level at the end of the log. After a restart, the tree may not have reached it yet."""
+        """Return the feature level that the store will have once the whole log is applied.
+
+        After a restart, the tree may still be at a lower level.
+        """
         return max(self.state.limits.level, highest_level(self.log.slice(self.state.index, self.log.end.index)))
 
     def request_sample(self, index: int) -> None:
@@ -180,9 +184,9 @@ class LocalStore:
     def mark_lost(self, base: LogPosition, trouble: str = "") -> None:
         """Mark this store as lost. Until it is resynced, it cannot be read and does not count toward a data majority.
 
-        base:    the end of the leader's log. If this node's log ends at the same position, only the tree differs, and
-                 the whole tree is transferred again.
-        trouble: the reason; "" if the store contradicts the other members.
+        base:    the end of the leader's log. If this node's log ends at the same position, the fault is in the tree. In
+                 that case, the whole tree is transferred again.
+        trouble: the reason for the loss. If it is "", the reason is that the store disagrees with the other members.
         """
         self.needs_full_transfer = self.corrupt = self.log.end == base
         self.trouble = "according to the other nodes, it lacks writes that it once had on disk"
@@ -209,9 +213,9 @@ class LocalStore:
         self.durability.mark_committed(index)
 
     def apply(self, most: int | None = None) -> None:
-        """Apply records that are committed and on this node's disk.
+        """Apply to the tree the log records that are committed and on this node's disk.
 
-        most: the maximum cost, measured in small operations; None to apply as much as fits into one turn.
+        most: the work limit, where a small operation counts as 1. None selects the default per event loop iteration.
         """
         upto = min(self.committed, self.durability.on_disk)
         start = self.state.index
@@ -229,7 +233,7 @@ class LocalStore:
             self._unresolved = 0
 
     def _apply_one(self, record: LogRecord) -> float:
-        """Apply one record. Return its cost, measured in small operations."""
+        """Apply one record. Return an estimate of the work done, where a small operation counts as about 1."""
         self._checkpoint_bytes += len(record.body)
         if record.kind is not RecordKind.OPERATION:
             self.state.advance(record.index)
@@ -255,10 +259,10 @@ class LocalStore:
         self.commit(self.log.end.index)
 
     def drop_unwritten(self) -> None:
-        """Drop the records that a failed or hung disk has not written. Afterward, this node must catch up again.
+        """Drop the log records that a failed or hung disk has not written. Afterward, this node must catch up again.
 
-        A hung disk may still write these records later. In that case, they are also removed from the disk, and
-        transferred again.
+        A hung disk may still write these records later. If so, they are removed from the disk too, and transferred
+        again.
         """
         after = max(self.durability.on_disk, self.state.index)
         self.durability.truncate(after, False, "this node fell behind")
@@ -276,10 +280,10 @@ class LocalStore:
         return self._replacement is not None
 
     def apply_records(self, fork: int, received: ReceivedTransfer) -> Turns[None]:
-        """Drop the records after `fork`, which the other members do not have, and append the received ones.
+        """Drop the log records after index `fork`, which the other members lack, and append the received records.
 
-        Raises WireError if the log cannot be cut at `fork`, in which case nothing is changed. Also raises WireError if
-        a received record is invalid, but by that time, the old records have been dropped.
+        Raises WireError in two cases. If the log cannot be truncated at `fork`, nothing has been changed. If a received
+        record is invalid, the old records have already been dropped.
         """
         position = self.log.position_at(fork)
         if position is None or fork < max(self.state.index, self.committed):
@@ -304,10 +308,10 @@ class LocalStore:
             self.loss, self.corrupt = "", False
 
     def build_replacement(self, received: ReceivedTransfer, fork: int) -> Turns[Callable[[float], None]]:
-        """Build a received state in memory. Return a function that requests the replacement on disk.
+        """Build a new store in memory from a transfer. Return a function that starts writing it to disk.
 
-        The function takes the current time. `on_replaced` completes the replacement. Raises WireError or ValueError if
-        the state is invalid. The entries are removed from `received`.
+        The returned function takes the current time. `on_replaced` completes the replacement of the old store. The
+        entries in `received` are consumed. Raises WireError or ValueError if the received state is invalid.
         """
         image = received.image
         assert image is not None
@@ -335,7 +339,10 @@ class LocalStore:
         self._quarantine = False  # the log need not report it: the operator has confirmed it
 
     def repair(self, damage: str, now: float) -> None:
-        """Rewrite the store's damaged files from memory. Do nothing while any disk request but an append is pending."""
+        """Rewrite the store's damaged files from memory.
+
+        Do nothing while the disk is busy with any request except appending to the log.
+        """
         state, log, durability = self.state, self.log, self.durability
         position = log.position_at(state.index)
         self.damage = damage
@@ -422,9 +429,9 @@ class LocalStore:
             self.checkpoint(now)
 
     def checkpoint(self, now: float) -> None:
-        """Update the database on disk if the tree contains everything that is committed.
+        """Write the tree's changes to the database on disk.
 
-        Otherwise, a later call updates it.
+        Do nothing if some committed records have not been applied yet. A later call then writes the changes.
         """
         position = self.log.position_at(self.state.index)
         if position is None or self.durability.checkpointing or self.durability.failure or self.replacing:

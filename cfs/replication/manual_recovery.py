@@ -1,21 +1,23 @@
-"""Makes one node's copy authoritative at an operator's request.
+"""Makes one node's copy of the store authoritative at an operator's request.
 
-This is necessary if the majority is lost for good, or if two histories disagree. Without a primary, the chosen node
-appends two records to its own log: a *forced* epoch with the next era, and a voter set that contains only this node.
-The operator's decision commits both records. The usual rules then apply: the log with the higher era leads, and members
-with other writes quarantine them. The other members join the voter set as soon as their disks have the state. See
-docs/internals/store-protocol.md, "Recovery".
+This is necessary if the majority is permanently lost, or if two histories disagree. The chosen node appends two records
+to its own log, although the store is not open for writes. The first starts a *forced* epoch with the next era number.
+The second is a voter set that contains only this node. Both count as committed because the operator requested them.
 
-The epoch's id uses the ring number before the current one. Therefore, the epoch sorts after every epoch in which this
-node took part, and before every future epoch. An interrupted recovery has taken effect either completely or not at all.
-Repeating a recovery only raises the era again.
+The usual rules then apply: the log with the higher era leads, and members quarantine any writes that it lacks. The
+other members join the voter set as soon as they have the state on disk. See docs/internals/store-protocol.md,
+"Recovery".
 
-A damaged or rolled-back store (docs/reference/guarantees.md, S6) can be recovered too. Its files may be damaged, so its
-readable parts and the two records become a new store, which replaces the old one in one atomic step.
+The id of the forced epoch uses the ring number before the current one. It therefore sorts after every epoch in which
+this node took part, and before every future epoch. An interrupted recovery has taken effect either completely or not at
+all. Repeating a recovery only raises the era again.
 
-A host that has left its cluster appends the same two records at its first standalone start, because no other node is
-configured to hold its tree. However, the host keeps its era, because no operator has decided that its tree should
-replace the cluster's if the host ever returns.
+A damaged or rolled-back store (docs/reference/guarantees.md, S6) can be recovered too. Its files cannot be trusted, so
+a new store is built from the readable parts and the two records. The new store replaces the old one atomically.
+
+A host that has left its cluster appends the same two records when it first starts standalone. It is then the only
+configured node that can hold its tree. However, the host does not raise its era. No operator has decided that its tree
+should replace the cluster's tree if the host ever returns.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ def recovery_ring(ring: RingId, me: NodeId) -> RingId:
 
 
 def recovery_records(log: ReplicatedLog, ring: RingId, me: NodeId, era: int) -> tuple[EpochRecord, VoterSet]:
-    """Return the bodies of the two records that make this node the only holder of the tree.
+    """Return the bodies of the two log records of a recovery: a forced epoch, and a voter set with only this node.
 
     If `era` is higher than the current era, the records also make this node the leader.
     """
@@ -69,7 +71,8 @@ def recovery_records(log: ReplicatedLog, ring: RingId, me: NodeId, era: int) -> 
 def recovered_log(store: LocalStore, ring: RingId, me: NodeId, era: int, origin: RingId) -> ReplicatedLog:
     """Return the new log for a LOST store that is being recovered. The log ends with the two recovery records.
 
-    origin: the origin of the other members' stores, used if this store has lost its own; NO_RING if none has one.
+    origin: the first epoch in the other members' logs, or NO_RING if they have none. It is used if this store has lost
+            its own first epoch.
     """
     old, index = store.log, store.state.index
     epoch, voter_set = recovery_records(old, ring, me, era)
@@ -182,20 +185,21 @@ class MemberCopy:
 
 @dataclass(frozen=True, slots=True)
 class RecoverySurvey:
-    """The facts for an operator who must choose a copy: what is known without a majority, and what may be lost.
+    """The information that an operator needs to choose a copy of the store for a recovery, including possible losses.
 
     copies:    the members' copies, sorted by node id.
-    leader:    the current leader; None if no primary can open or no leader has been chosen yet.
-    needed:    True if no majority primary is open, so a recovery may be needed.
+    leader:    the current leader; None if the store cannot accept writes, or no leader has been chosen yet.
+    needed:    True if a recovery may be needed, because no data majority has opened the store for writes.
     alarm:     True if two histories disagree.
-    why:       the reason for refusing writes now; "" if they are accepted.
+    why:       the reason why writes are currently refused; "" if they are accepted.
     absent:    the voters that are not present.
     gone:      the absent voters, and the present voters whose copies are not reliable.
-    outvoted:  True if the nodes in `gone` may have acknowledged writes that no present copy has. For that they need a
-               majority, or half of the votes if the arbiter votes for other nodes.
-    ahead:     absent voters known to have had records on disk that this node lacks. The arbiter's record is one source.
+    outvoted:  True if the nodes in `gone` may have acknowledged writes that no present copy has. This requires a
+               majority of the votes, or half of them if the arbiter may have voted for other nodes.
+    ahead:     absent voters that are known to have stored records that this node lacks. The arbiter's record is one
+               source of this information.
     objection: see `find_objection`.
-    loss:      what this node's copy may lack because it is damaged; "" if the copy is healthy.
+    loss:      the data that this node's copy may lack because it is damaged; "" if the copy is healthy.
     """
 
     copies: tuple[MemberCopy, ...]
@@ -215,10 +219,10 @@ class RecoverySurvey:
 def make_survey(
     me: NodeId, primary: Primary, store: LocalStore, device: QuorumDevice, seen: Mapping[NodeId, Mark], why: str
 ) -> RecoverySurvey:
-    """Collect the facts for an operator who must choose a copy.
+    """Collect the information that an operator needs to choose a copy of the store for a recovery.
 
-    seen: the highest claim from each of the other members, on any ring.
-    why:  the reason for refusing writes now; "" if they are accepted.
+    seen: for each other member, the highest log position that it has claimed to have on disk, in any ring.
+    why:  the reason why writes are currently refused; "" if they are accepted.
     """
     choice, log = primary.choice, store.log
     voter_set = log.voter_sets(store.committed)[0]
@@ -289,7 +293,7 @@ def _describe_copy(me: NodeId, node: NodeId, primary: Primary, store: LocalStore
 
 
 def newcomer_objection(ring: RingId, members: tuple[NodeId, ...], expected: frozenset[NodeId]) -> str:
-    """Return the reason for aborting a recovery if other nodes have returned in this configuration; otherwise "".
+    """Return the reason for aborting a recovery because other nodes have rejoined; "" if none have.
 
     expected: the members at the time of the operator's request.
     """
@@ -318,18 +322,19 @@ class ManualRecovery:
         return self._members is not None or self.adopting
 
     def claim(self, primary: Primary) -> RecoveryClaim | None:
-        """Return the claim that the arbiter must record before a recovery; None without a quorum device.
+        """Return the recovery claim that the arbiter must record first; None without a quorum device.
 
-        Raises Refused.
+        Raises Refused if the era in the arbiter's current record is implausibly high.
         """
         if not self._device.configured:
             return None
         return RecoveryClaim(self._next_era(primary), primary.ring, self._me)
 
     def _next_era(self, primary: Primary) -> int:
-        """Return an era above every known one, including those of unfinished recoveries in the arbiter's record.
+        """Return the era number for a new recovery: one more than the highest era of any member or the arbiter.
 
-        Raises Refused if the record implies more than MAX_UNFINISHED unfinished recoveries.
+        The arbiter's era is higher than the members' if earlier recoveries did not finish. Raises Refused if the
+        difference exceeds MAX_UNFINISHED.
         """
         answer = self._device.answer
         known = max([self._store.log.era, *(report.rank.era for report in primary.reports.values())])
@@ -342,7 +347,7 @@ class ManualRecovery:
         return max(known, recorded) + 1
 
     def request(self, primary: Primary, recorded: RecoveryClaim | None, arbiter_lost: bool) -> None:
-        """Request a recovery (see Replica.request_recovery). Raises Refused."""
+        """Request a recovery (see Replica.request_recovery). Raises Refused if the recovery is not allowed."""
         reason = find_objection(self._me, primary, self._store)
         if not reason and self._device.configured and not arbiter_lost:
             reason = self._claim_objection(primary, recorded)
@@ -360,9 +365,9 @@ class ManualRecovery:
         return ""
 
     def on_configuration(self, change: ConfigurationChange, trouble: str, now: float) -> None:
-        """Carry out a requested recovery, before any member has reported in this configuration.
+        """Carry out a requested recovery at the start of a configuration, before any member has sent its report.
 
-        trouble: the reason this node cannot write to its disk; empty if it can.
+        trouble: the reason why this node cannot write to its disk; empty if it can.
         """
         if self._members is not None:
             self._recover(change, self._members, trouble, now)

@@ -78,12 +78,13 @@ class Report:
     origin:           the first epoch in the log.
     tail:             the newest epochs in the log.
     pending:          a new voter set that is not known to be committed, with its log index; None if there is none.
-    known:            node -> the majority mark (see LogRank) that the node is known to have had on disk.
+    known:            node -> the log position (`LogRank.majority`) that the node is known to have had on disk.
     revision, digest: the revision and digest of the tree at log index `applied`.
-    device:           True if a quorum device is configured. Only then are the next two fields sent.
+    device:           True if a quorum device is configured. `unbroken` and `proof` are sent only in that case.
     unbroken:         see QuorumDevice (cfs/replication/witness.py).
-    proof:            the newest epoch on the member's disk that names the member as a holder.
-    same_lists:       True if `nodes`, `voter_set` and `pending` are those of the ring's first report, and are omitted.
+    proof:            the newest epoch on the member's disk that lists the member as having the data.
+    same_lists:       True if `nodes`, `voter_set` and `pending` are omitted because they equal those in the first
+                      report of this ring.
     """
 
     health: Health = Health.FRESH
@@ -173,11 +174,12 @@ class Report:
 
 @dataclass(slots=True)
 class Ready:
-    """The sender is quorate and has the leader's log on disk.
+    """Announces that the sender is quorate and has the leader's log on disk.
 
-    After the primary has opened, READY means that the sender has caught up, so its claims now help to commit writes.
+    If the store is already open for writes, READY means that the sender has caught up. From then on, the sender counts
+    toward the majority that commits a write.
 
-    attempt:      number of the leader election.
+    attempt:      the sequence number of the leader election.
     index, chain: the last index of the log, and the chain hash of its last record.
     """
 
@@ -207,7 +209,7 @@ class Lost:
 
 @dataclass(slots=True)
 class Propose:
-    """An operation. If a primary is open, it is logged at this message's position in the total order."""
+    """Proposes an operation. If the store is open for writes, the members log it when this message is delivered."""
 
     operation: bytes
 
@@ -223,7 +225,7 @@ class Propose:
 
 @dataclass(slots=True)
 class ProposeSet:
-    """A new voter set. It is logged if it is the next version and no other change is pending."""
+    """Proposes a new voter set. It is logged only if it has the next version number and no other change is pending."""
 
     voter_set: VoterSet
 
@@ -239,8 +241,8 @@ class ProposeSet:
 class Barrier:
     """A barrier for linearizable reads, sent with safe delivery.
 
-    If the barrier is delivered in the regular configuration, every member has received it in this configuration.
-    Therefore, no later primary can have been open when the barrier was sent.
+    If the barrier is delivered in the regular configuration, every member has received it in this configuration. This
+    proves that no newer configuration was accepting writes when the barrier was sent.
     """
 
     number: int
@@ -255,13 +257,13 @@ class Barrier:
 
 @dataclass(slots=True)
 class Need:
-    """The sender lacks the leader's state and requests a transfer.
+    """Requests a transfer, because the sender lacks the leader's state.
 
-    attempt:   number of the leader election whose state is requested.
-    end, tail: the end and the newest epochs of the sender's log.
-    applied:   the log index of the sender's tree. Records up to this index cannot be dropped.
-    everything: True if everything must be sent.
-    sums:      the sums of the sender's tree buckets, in order.
+    attempt:    the sequence number of the leader election whose state is requested.
+    end, tail:  the end and the newest epochs of the sender's log.
+    applied:    the last log index applied to the sender's tree. Records up to this index cannot be dropped.
+    everything: True if the sender needs the whole store, not only the differences.
+    sums:       the checksum of each hash bucket of the sender's tree, in order.
     """
 
     attempt: int
@@ -288,12 +290,12 @@ class Need:
 
 @dataclass(slots=True)
 class Start:
-    """Starts a transfer to `target`. The target itself keeps the records logged after this message is delivered.
+    """Starts a transfer to `target`. Records logged after this message are not transferred: the target buffers them.
 
-    number:    number of the transfer, counted per ring.
+    number:    the sequence number of the transfer within this ring.
     after:     the last log index that the sender's and target's logs have in common; 0 if there is none.
-    differing: None if only the log records after `after` are sent. Otherwise, the sender's current state is sent first,
-               with only the entries in these buckets.
+    differing: the hash buckets in which the two trees differ. The transfer begins with the sender's state, limited to
+               the entries in these buckets. None if the transfer contains only the log records that follow `after`.
     """
 
     attempt: int
@@ -318,7 +320,9 @@ class Start:
 
 @dataclass(slots=True)
 class Have:
-    """The target's entries in the differing buckets, as the first 16 bytes of each digest.
+    """Lists the entries that the target of a transfer already has in the hash buckets that differ from the source's.
+
+    Each entry is identified by the first 16 bytes of its digest.
 
     everything: True if there are too many digests, so the source must transfer all entries in these buckets.
     """
@@ -365,7 +369,7 @@ class Chunk:
 
 @dataclass(slots=True)
 class Compare:
-    """Requests the tree digest of every member that has caught up, at the log index of this message's delivery."""
+    """Asks each up-to-date member for its tree's digest, as of the log index at which this message is delivered."""
 
     def body(self, writer: Writer) -> None:
         pass
@@ -428,14 +432,17 @@ def decode(payload: bytes) -> tuple[RingId, Message]:
 
 
 def encode_mark(mark: Mark) -> bytes:
-    """Encode a majority mark (see LogRank), which is the store's state for the synchronization barrier."""
+    """Encode the log position `LogRank.majority`, which each member sends during the synchronization barrier."""
     writer = Writer()
     _write_mark(writer, mark)
     return writer.done()
 
 
 def decode_mark(state: bytes) -> Mark:
-    """Decode the majority mark (see LogRank) that a member sent in the synchronization barrier. Raises WireError."""
+    """Decode the log position `LogRank.majority` from a member's synchronization state.
+
+    Raises WireError if the state is malformed.
+    """
     return _read_mark(Reader(state))
 
 

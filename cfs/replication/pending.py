@@ -52,7 +52,8 @@ class PendingWrites:
     def add(self, operation: Operation, now: float) -> PendingWrite | None:
         """Add a write. Return None if the same write is already pending.
 
-        Raises QueueFull, TooLarge. Raises Refused if the id is in use for another operation.
+        Raises QueueFull if the queue has no room for the write, and TooLarge if the operation is too large.
+        Raises Refused if a different pending operation has the same id.
         """
         known = self._pending.get(operation.id)
         if known is not None:  # a retry may differ in `time` and `since`
@@ -131,7 +132,10 @@ class PendingReads:
         return self._number
 
     def on_barrier(self, number: int, index: int) -> None:
-        """Handle the delivery of this node's BARRIER. `index` is the end of the log at that position."""
+        """Handle the delivery of a BARRIER message that this node sent.
+
+        index: the last index in the log at the time of delivery.
+        """
         if number == self._number and self._in_flight:
             self._confirmed.append((index, self._in_flight))
             self._in_flight = {}
@@ -156,7 +160,7 @@ class PendingReads:
         return [*(tokens for _, tokens in self._confirmed), self._in_flight, self._waiting]
 
     def take_expired(self, now: float) -> list[int]:
-        """Remove and return the tokens past their deadline."""
+        """Remove the reads whose deadline has passed, and return their tokens."""
         found = []
         for tokens in self._all():
             late = [token for token, due in tokens.items() if now >= due]
@@ -209,16 +213,17 @@ class PendingRequests:
         return self._writes.unsent(ring)
 
     def on_applied(self, operation: Operation, applied: ApplyResult, index: int) -> None:
-        """Answer a write that has become visible on this node.
+        """Answer a pending write that has been applied to this node's tree.
 
-        A write that could still be discarded stays pending. It is sent again when a primary opens.
+        If a leader election could still discard the write, it stays pending. It is then sent again when the store next
+        opens for writes.
         """
         if operation.id in self._writes and self._is_kept(index):
             pending = self._writes.remove(operation.id)
             self._report(Outcome(pending.operation, applied.result, "", self._holders(index), applied.repeated))
 
     def on_tree_replaced(self, state: TreeState) -> None:
-        """Answer the writes that have already been applied in the new tree, except those that could be discarded."""
+        """Answer the pending writes that the new tree already contains, unless a leader election could discard them."""
         for pending in self._writes.unsent(NO_RING):
             result = state.outcome(pending.operation.id)
             if result is not None and self._is_kept(result.index):

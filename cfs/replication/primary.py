@@ -1,9 +1,11 @@
-"""Tracks how a configuration opens a primary, and the primary's commit index. All members share this state.
+"""Tracks when the members of a ring configuration may accept writes, and how far their log is committed.
 
-Everything except the claims changes only with totally ordered messages, so it is the same on all members at the same
-position in the order. docs/internals/store-protocol.md specifies the rules.
-    ready     the members that have sent READY, and no LOST since
-    opened    True from the delivery of the READY that completes the required set until the configuration ends
+A configuration that accepts writes is called an *open primary*. Its state changes only through totally ordered
+messages, so it is the same on all members at the same position in the order. The only exception is the members'
+reported disk progress. docs/internals/store-protocol.md specifies the rules.
+
+ready:  the members that have sent a READY message and have not revoked it with a LOST message.
+opened: True from the moment enough members are ready until the configuration ends.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ def has_majority(nodes: Collection[NodeId], sets: VoterSets) -> bool:
 
 
 def majority_index(claims: dict[NodeId, int], voter_set: VoterSet, members: tuple[NodeId, ...]) -> int:
-    """Return the highest index that a required set of voters claims to have on disk (see `is_required_set`)."""
+    """Return the highest log index that a data majority has on disk, according to `claims` (see `is_required_set`)."""
     total = held = 0
     voters: list[tuple[int, int, NodeId]] = []
     for node, votes in voter_set.votes.items():
@@ -60,17 +62,16 @@ def majority_index(claims: dict[NodeId, int], voter_set: VoterSet, members: tupl
 
 
 class Primary:
-    """The state that all members of the configuration `ring` share.
+    """The replication state that all members of one ring configuration share.
 
-    first_report:     the report that was delivered first; None until then.
-    attempt:          number of leader elections so far.
+    first_report:     the first store report that was delivered; None if there is none yet.
+    attempt:          the number of leader elections so far.
     claims:           member -> the highest log index that it claims to have on disk.
-    failed_disks:     the members that cannot store writes: their disk has failed or hangs, or they have fallen behind.
-                      A member is added by its report or by a LOST, and removed by its next READY.
-    needs:            member -> its NEED, for members that have not received the requested transfer, in order of
-                      request.
-    transfer_number:  the number of the last START.
-    source, target:   the sender and the target of the last START; None until the first START after a leader election.
+    failed_disks:     the members that cannot store writes, because their disk has failed or hangs, or they have fallen
+                      behind. A member is added by its report or its LOST message, and removed by its next READY.
+    needs:            member -> its NEED message, for members still waiting for a transfer, in order of request.
+    transfer_number:  the sequence number of the most recently started transfer.
+    source, target:   the sender and receiver of that transfer; None if none has started since the leader election.
     latest_voter_set: the newest voter set in the log.
     local_mode:       True if this node is alone in local mode. In that case, it never counts as a majority
                       (cfs/replication/leader_choice.py).
@@ -127,7 +128,7 @@ class Primary:
         return True
 
     def on_ready(self, sender: NodeId, message: Ready) -> bool:
-        """Handle a READY. Return True if it opens the primary."""
+        """Handle a READY message. Return True if it was the last one needed to open the store for writes."""
         choice = self.choice
         if choice is None or choice.leader is None or sender not in self.members or message.attempt != self.attempt:
             return False
@@ -183,12 +184,12 @@ class Primary:
 
     @property
     def narrow(self) -> bool:
-        """True if this primary has no data majority and no arbiter's vote, so the next one may lack its writes."""
+        """True if the members have neither a data majority nor the arbiter's vote, so their writes may be lost."""
         return self.choice is not None and self.choice.kind is EpochKind.NARROW
 
     @property
     def witnessed(self) -> bool:
-        """True if the members have only half of the store's votes, so the primary needs the arbiter's vote."""
+        """True if the members have only half of the store's votes, so they need the arbiter's vote to write."""
         return self.choice is not None and self.choice.kind is EpochKind.WITNESSED
 
     @property
@@ -198,7 +199,7 @@ class Primary:
 
     @property
     def only_holders(self) -> tuple[NodeId, ...]:
-        """The only nodes that have this primary's writes; empty if a data majority has them."""
+        """The nodes that have this epoch's writes, if they are not a data majority; otherwise empty."""
         if not self.opened or self.kind == "majority":
             return ()
         return self.holders if self.witnessed else tuple(sorted(self.ready))
@@ -215,9 +216,10 @@ class Primary:
         return min(self.ready, default=None)
 
     def nodes_holding(self, index: int) -> set[NodeId]:
-        """Return the nodes known to have the log up to `index` on disk.
+        """Return the nodes known to have the log on disk up to `index`.
 
-        A node's claim proves this. For records before this epoch, a READY from the node is enough.
+        These are the nodes that have reported this index or a later one. If the index belongs to an earlier epoch, the
+        result also includes every node that has sent READY.
         """
         if not self.opened:
             return set()
@@ -229,12 +231,12 @@ class Primary:
         return self.opened and not self.narrow and (not self.witnessed or has_half(self.holders, voter_set))
 
     def progress(self) -> tuple[int, bool, int, int, int]:
-        """Return a value that changes whenever a member becomes ready, has the open epoch on disk, or fails."""
+        """Return a value that changes whenever a member becomes ready, fails, or stores the epoch's first record."""
         holding = sum(claim >= self.first_index for claim in self.claims.values()) if self.opened else 0
         return self.attempt, self.opened, len(self.ready), holding, len(self.failed_disks)
 
     def can_commit(self, sets: VoterSets) -> bool:
-        """Return True if the ready members form a required set, so a write could be committed now."""
+        """Return True if enough members are ready to commit a write now."""
         if not self.opened:
             return False
         if self.narrow:
@@ -259,7 +261,10 @@ class Primary:
         )
 
     def commit_index(self, sets: VoterSets) -> int:
-        """Return the highest index that enough members claim to have on disk; 0 if that index precedes this epoch."""
+        """Return the highest log index that enough members have on disk to commit it.
+
+        Return 0 if that index belongs to an earlier epoch.
+        """
         if not self.opened:
             return 0
         active, pending = sets

@@ -1,7 +1,9 @@
-"""Reports the state of this node's copy of the store: sends READY and LOST messages, and a claim in the token.
+"""Reports the state of this node's store to the other members, through READY and LOST messages and the ring's token.
 
-Each leader election creates a new Readiness. READY is sent once this node is quorate, has caught up with the leader,
-and has the leader's log on disk. LOST revokes it. See docs/internals/store-protocol.md, "The life of a configuration".
+READY is sent once this node is quorate, has caught up with the leader, and has the leader's log on disk. LOST revokes
+READY. The token carries this node's *claim*, which shows how much of the log is on disk.
+
+Each leader election creates a new Readiness. See docs/internals/store-protocol.md, "The life of a configuration".
 """
 
 from __future__ import annotations
@@ -78,9 +80,9 @@ class Readiness:
         return count > MAX_UNWRITTEN or (count > 0 and log.size > self._settings.retain_bytes + MAX_UNWRITTEN_BYTES)
 
     def claim(self, now: float) -> int | None:
-        """Return the claim for the token: 1 plus the last index of the open epoch that is on this node's disk.
+        """Return this node's disk progress for the ring's token: the last log index on disk, plus 1.
 
-        Return None if this node cannot make a claim now.
+        Return None if there is nothing to report, for example before the current epoch's first record is on disk.
         """
         primary, on_disk = self._primary, self._store.durability.on_disk
         if not self._catchup.caught_up or not primary.opened or self._store.durability.is_unavailable(now):

@@ -66,7 +66,7 @@ class ReplicaView(Service):
 
     @property
     def primary_members(self) -> tuple[NodeId, ...]:
-        """The members that have the open primary's state on disk; empty if no primary is open on this node."""
+        """The members that have the current state on disk; empty if the store is not open for writes on this node."""
         primary = self._primary
         return tuple(sorted(primary.ready)) if self._session.catchup.caught_up and primary.opened else ()
 
@@ -95,9 +95,9 @@ class ReplicaView(Service):
         return self._store.read_refusal()
 
     def is_current(self) -> bool:
-        """Return True if, as far as this node knows, `state` is the state of an open primary.
+        """Return True if the local tree (`state`) is up to date, as far as this node knows.
 
-        Otherwise, other nodes may have a newer state.
+        This requires membership in a ring that accepts writes. Otherwise, other nodes may have a newer tree.
         """
         return not self._availability().primary_refusal()
 
@@ -107,9 +107,9 @@ class ReplicaView(Service):
         return made[0](made[1]) if made else None
 
     def missing_writes(self) -> str | None:
-        """Return a sentence that explains why an absent or lost store may have newer writes than all members.
+        """Return a one-sentence explanation if the newest writes may exist only in an absent or lost store.
 
-        Return "" if no such store can have newer writes, and None while the members are still comparing their stores.
+        Return "" if there is no such risk, and None while the members are still comparing their stores.
         """
         return self._availability().missing_writes()
 
@@ -130,9 +130,9 @@ class ReplicaView(Service):
         return None if sets is None else reported_stores(self._primary, sets)
 
     def forecast(self, held_up: bool = False) -> StoreForecast | None:
-        """Return the state needed to predict the effect of node failures; None unless writes can be committed now.
+        """Return a snapshot for predicting the effect of node failures; None if writes cannot be committed now.
 
-        held_up: also return the state while writes are blocked, as long as the members have chosen a leader.
+        held_up: if True, return a snapshot even while writes are blocked, provided that a leader has been chosen.
         """
         primary, stores, sets = self._primary, self.device_stores(), self._voter_sets()
         if stores is None or sets is None or primary.choice is None:
@@ -153,7 +153,10 @@ class ReplicaView(Service):
 
     @property
     def unbroken(self) -> bool:
-        """See QuorumDevice (cfs/replication/witness.py)."""
+        """True if the arbiter cannot have voted for another ring since this node was last part of a data majority.
+
+        See QuorumDevice (cfs/replication/witness.py).
+        """
         return self._device.unbroken
 
     def _voter_sets(self) -> tuple[VoterSet, ...] | None:
@@ -173,16 +176,20 @@ class ReplicaView(Service):
 
     @property
     def needs_new_ring(self) -> bool:
-        """True if a new ring must form before the arbiter would let recently added voters continue on their own.
+        """True if a new ring must form before the arbiter will accept that recently added voters have the data.
 
-        See `lacks_holders` in cfs/replication/witness.py. Always False without a quorum device.
+        Until then, these voters cannot continue without the others (see `lacks_holders` in cfs/replication/witness.py).
+        Always False without a quorum device.
         """
         store = self._store
         return self._device.configured and lacks_holders(self._primary, store.log.voter_sets(store.committed)[0])
 
     @property
     def recovered_late(self) -> bool:
-        """True if a primary opened before this node finished its recovery. Its copy will lead in the next ring."""
+        """True if the members opened the store for writes before this node finished its manual recovery.
+
+        This node's copy will win the leader election in the next ring.
+        """
         choice = self._primary.choice
         is_good = self._store.health is Health.GOOD
         return self._primary.opened and choice is not None and is_good and self.log.era > choice.era
@@ -196,7 +203,7 @@ class ReplicaView(Service):
 
     @property
     def damage_on_disk(self) -> str:
-        """The damage that was passed to `repair`; "" once the files have been replaced."""
+        """The description of the file damage that was passed to `repair`; "" once the files have been replaced."""
         return self._store.damage
 
     @property
@@ -205,9 +212,10 @@ class ReplicaView(Service):
         return self._store.durability.repairing or self._store.replacing
 
     def files_at_rest(self) -> tuple[int, int] | None:
-        """Return the count of disk requests that rewrite files, and an index that the log on disk must contain.
+        """Return the two numbers that are needed to verify the store's files while the daemon is running.
 
-        Return None if the files cannot be verified now, because they are being rewritten or the store is not healthy.
+        The first is the number of disk requests so far that rewrite files. The second is a log index that must be on
+        disk. Return None if the files are being rewritten or the store is not healthy.
         """
         store, durability = self._store, self._store.durability
         if store.health is not Health.GOOD or not durability.is_appending_only:
@@ -215,9 +223,10 @@ class ReplicaView(Service):
         return durability.rewrites, min(store.committed, durability.on_disk)
 
     def node_to_recover(self) -> NodeId | None:
-        """Return the member on which an operator should run a recovery if a store is damaged and no other node returns.
+        """Return the member on which an operator should run a manual recovery after damage to a store.
 
-        Return None if the members will resync the damaged stores automatically, or are still comparing their stores.
+        This assumes that no absent node returns. Return None if the members will resync the damaged stores
+        automatically, or are still comparing their stores.
         """
         primary = self._primary
         if primary.choice is None or manual_recovery.is_resync_coming(primary):
@@ -230,7 +239,7 @@ class ReplicaView(Service):
         return self._recovery.requested
 
     def survey(self) -> RecoverySurvey:
-        """Return the known facts about all copies, so that an operator can choose one."""
+        """Return what is known about each copy of the store, so that an operator can choose one for a recovery."""
         refusal = self.write_refusal()
         return manual_recovery.make_survey(
             me=self.me,

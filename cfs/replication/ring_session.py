@@ -1,8 +1,8 @@
-"""Runs the replica during one configuration: opens a primary, and logs, claims and commits records.
+"""Runs the replica during one ring configuration: opens the store for writes, then logs and commits records.
 
-Nothing here outlives the configuration. Each configuration gets a new RingSession, and each leader election creates a
-new CatchUp and Readiness. Everything permanent belongs to the replica and is passed in as ReplicaContext. See
-docs/internals/store-protocol.md, "The life of a configuration".
+It also reports this node's disk progress. No state in this module outlives the configuration. Each configuration gets a
+new RingSession, and each leader election creates a new CatchUp and Readiness. All permanent state belongs to the
+replica and is passed in as a ReplicaContext. See docs/internals/store-protocol.md, "The life of a configuration".
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ _MAX_UNCLAIMED = 1024  # the writers of earlier records get the claim with the t
 class ReplicaContext:
     """Holds the parts of a replica that outlive a configuration.
 
-    seen_claims:  the highest claim of each other member, on any ring.
-    events:       queue for messages and claims.
+    seen_claims:  for each other member, the highest log position that it has claimed to have on disk, in any ring.
+    events:       the queue for outgoing messages and reports of disk progress.
     on_malformed: called for each malformed message from a member.
     """
 
@@ -65,13 +65,14 @@ class ReplicaContext:
 class RingSession:
     """Tracks a replica's state in one configuration. The replica passes it messages in ring order, then calls `update`.
 
-    closed:           True if messages are ignored because there is no configuration yet, or because the transitional
-                      one has been delivered.
+    closed:           True while messages are ignored: before the first configuration, and after the transitional
+                      configuration has been delivered.
     quorate, verdict: whether the quorum service considers the members quorate, and why; initially False and "".
     propose_head:     the first bytes of every proposal in this configuration.
     levels:           the highest store level (cfs/limits.py) that each member supports; empty while unknown.
-    wanted_level:     the level that this node needs.
-    shown_marks:      the majority marks that the members showed at the barrier; None until it has passed.
+    wanted_level:     the store level that this node needs.
+    shown_marks:      the log position (`LogRank.majority`) that each member sent during the synchronization barrier;
+                      None until the barrier is complete.
     """
 
     def __init__(self, context: ReplicaContext, primary: Primary, closed: bool, now: float) -> None:
@@ -130,14 +131,14 @@ class RingSession:
 
     @property
     def _owes_report(self) -> bool:
-        """True if this node still has to send its report, and need not wait for the synchronization barrier first."""
+        """True if this node has not sent its report yet, and is not waiting for the synchronization barrier."""
         return not self._reported and not (self._reports_short and self.shown_marks is None)
 
     def _report_at(self) -> float:
-        """Return the time at which to send the report.
+        """Return the time at which to send this node's store report.
 
-        The report is delayed while the store is being replaced or the disk is being probed, but only briefly, because
-        no primary can open without the report.
+        The report is delayed while the store is being replaced or the disk is being probed. The delay is short, because
+        the store cannot open for writes without the report.
         """
         since = self._store.durability.pending_since(ReplaceStore | ProbeDisk)
         return -inf if since is None else since + STALL_TIMEOUT
@@ -211,10 +212,10 @@ class RingSession:
             self._unclaimed.append((self._store.log.end.index, sender))
 
     def _on_propose_set(self, message: wire.ProposeSet) -> None:
-        """Log a change to the voter set if it directly follows the latest logged change.
+        """Log a proposed voter set if its version directly follows that of the latest logged voter set.
 
-        The proposer has checked that the latest change in its own log is active. The version number shows whether
-        another change has been logged since.
+        The proposer has already checked that the latest voter set in its own log is active. The version number reveals
+        whether another change has been logged since that check.
         """
         primary = self.primary
         if primary.accepts(message.voter_set) and is_next_version(primary.latest_voter_set, message.voter_set):
@@ -222,7 +223,7 @@ class RingSession:
             self._append_record(RecordKind.VOTER_SET, message.voter_set.encode())
 
     def _append_record(self, kind: RecordKind, body: bytes, operation: Operation | None = None) -> None:
-        """Log the next record in ring order, or keep it until this node has caught up."""
+        """Append the next record to the log, in ring order. If this node has not caught up, buffer it instead."""
         if self.catchup.caught_up:
             self._store.append(self.primary.ring, kind, body, operation)
         else:
@@ -242,8 +243,8 @@ class RingSession:
     def _scrub_memory(self) -> None:
         """Check part of the in-memory tree for corruption.
 
-        A node that finds corruption need not compare its tree with those of other members. It resyncs if another member
-        is ready.
+        If corruption is found, this node resyncs its store, provided that another member is ready. No comparison with
+        the other members' trees is needed.
         """
         self._scrubs_left -= 1
         path = self._store.scrub() if self.catchup.caught_up else None
@@ -348,9 +349,10 @@ class RingSession:
         self._comparison.update(self.catchup.caught_up, now)
 
     def is_steady(self) -> bool:
-        """Return True if `update_writes` can replace `update` as long as only proposals, claims and appends arrive.
+        """Return True if only writes are in progress, so the faster `update_writes` can be called instead of `update`.
 
-        Call this after `update`, and only while the store is writable.
+        The result stays valid as long as the only inputs are proposals, claims and completed appends. Call this after
+        `update`, and only while the store is writable.
         """
         primary, store = self.primary, self._store
         active, pending = store.log.voter_sets(store.committed)
@@ -364,13 +366,13 @@ class RingSession:
         )
 
     def update_writes(self, now: float) -> None:
-        """Take the actions of `update` that depend on the progress of writes."""
+        """Run only the write-related steps of `update`: report disk progress, commit records and compare trees."""
         self._claim(now)
         self._commit()
         self._comparison.update(True, now)
 
     def _report_disk(self, now: float) -> None:
-        """Report a failure or recovery of this node's disk in cases that the usual READY and LOST do not cover."""
+        """Report that this node's disk has failed or recovered, unless a READY or LOST message reports it."""
         primary, works = self.primary, not self._store.durability.is_unavailable(now)
         if primary.choice is None or works == self._disk_worked:
             return
@@ -405,13 +407,12 @@ class RingSession:
             self._events.append(Claim(value, tuple(writers)))
 
     def _commit(self) -> None:
-        """Advance the commit index to the highest index that enough members claim to have on disk.
+        """Advance the commit index to the highest index that enough members have on disk.
 
-        If this activates a new voter set, the commit index may advance further.
+        If this activates a new voter set, repeat the calculation with the new set.
 
-        The commit index is also at least the highest commit index that any member reported during the leader election.
-        Otherwise, it might never advance. This node may not know yet that a newer voter set is active, and the present
-        members may not be a majority of the previous set.
+        Also adopt the highest commit index that any member reported during the leader election. Otherwise, this node
+        might not notice that its voter set has been replaced, and wait forever for a majority of the old voters.
         """
         store, choice = self._store, self.primary.choice
         if not self.catchup.caught_up or not self.primary.opened or choice is None:
@@ -431,7 +432,10 @@ class RingSession:
         return self.catchup.caught_up and self.primary.opened and self.quorate
 
     def send_proposal(self, pending: PendingWrite) -> None:
-        """Propose a write. If it needs a higher store level, it is not sent until that level has been proposed."""
+        """Propose a write to the members.
+
+        If the write needs a higher store level, it is held back until an upgrade to that level has been proposed.
+        """
         if pending.operation.level > max(self._store.state.limits.level, self._proposed_level):
             return
         pending.sent_in = self.primary.ring
@@ -460,10 +464,9 @@ class RingSession:
             self._send(wire.ProposeSet(change))
 
     def can_raise_level(self, level: int) -> bool:
-        """Return True if every configured node is present and supports this level.
+        """Return True if every configured node is present and supports this store level.
 
-        In local mode, all nodes in the voter set also count as configured, because this node's configuration may not
-        list them.
+        In local mode, the nodes in the voter set are required too, because this node's configuration may omit them.
         """
         nodes = self._voter_set.nodes.keys() | self._settings.absent
         if self._settings.local_mode:

@@ -1,10 +1,12 @@
-"""Shortens the reports of a large ring, so that their size does not depend on the number of nodes.
+"""Shortens the members' store reports in a large ring, so that their size does not grow with the number of nodes.
 
-Every member reads every report, and a full report has three lists with an entry for each node. So in a large ring, only
-the member with the lowest id sends a full report. The others wait for the synchronization barrier, in which each member
-sends its majority mark (see LogRank). Then they omit the marks that do not reveal a rollback, and the lists that equal
-those of the first report. The leader election has the same result as with full reports
-(docs/internals/store-protocol.md, "Short reports").
+Every member reads every report, and a full report has three lists with an entry for each node. In a large ring, only
+the member with the lowest id therefore sends a full report. The others wait for the synchronization barrier, in which
+each member sends its own log position (`LogRank.majority`).
+
+A short report includes another member's log position only if that position proves that the member's store was rolled
+back. It also omits the lists that equal those in the first report. The leader election has the same result as with full
+reports (docs/internals/store-protocol.md, "Short reports").
 """
 
 from __future__ import annotations
@@ -22,12 +24,12 @@ FEW_MEMBERS = 9  # up to this many send full reports at once, which saves a rota
 
 
 def waits_for_barrier(me: NodeId, members: tuple[NodeId, ...]) -> bool:
-    """Return True if this member sends a short report after the barrier."""
+    """Return True if this member waits for the synchronization barrier and then sends a short report."""
     return len(members) > FEW_MEMBERS and me != members[0]
 
 
 def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:
-    """Return the majority marks that the members sent in the barrier. Earlier versions of clusterd send none."""
+    """Decode each member's `LogRank.majority` from the synchronization barrier. Older clusterd versions send none."""
     marks: dict[NodeId, Mark] = {}
     for node, state in states.items():
         try:
@@ -40,7 +42,8 @@ def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:
 def shorten(report: Report, shown: Mapping[NodeId, Mark], primary: Primary) -> Report:
     """Return the report without the parts that no member needs.
 
-    shown: the result of `read_marks`. Members missing from `shown` cannot read a report whose lists are omitted.
+    shown: the result of `read_marks`. A member that is missing from `shown` cannot read a report without node
+           lists. If there is such a member, the report keeps its lists.
     """
     members = frozenset(primary.members)
     known = {

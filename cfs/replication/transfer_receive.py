@@ -33,10 +33,11 @@ MAX_RECORD_BYTES = 128 << 20
 
 @dataclass(slots=True)
 class ReceivedTransfer:
-    """A complete transfer.
+    """A completely received transfer.
 
-    image:   the state; None if only log records were sent.
-    records: consecutive log records. The first one follows `position` or, without an image, START's index `after`.
+    image:   the sender's state; None if only log records were sent.
+    records: consecutive log records. With an image, they follow `position`. Without one, they follow the index `after`
+             of the START message.
     digest:  the digest of the sender's tree at image.index.
     """
 
@@ -94,8 +95,8 @@ class TransferReceiver:
     def __init__(self, start: Start, need: Need, state: TreeState, base: LogPosition | None) -> None:
         """Create the receiver.
 
-        base: the position in this node's log that the first record must follow if only records are sent; None if this
-            log does not contain that position.
+        base: the position in this node's log after which the received records are appended. It is used only if the
+              transfer contains nothing but records. None if this node's log does not contain that position.
         """
         self.start = start
         self.chunks = 0

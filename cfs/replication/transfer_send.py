@@ -1,10 +1,14 @@
 """Sends the leader's state to a member that lacks it, as a stream of items split into chunks. Each chunk is multicast.
 
-There are two kinds of transfer. Only log records are sent if the member's tree is usable, the two logs are identical at
-least up to the last record that the member has applied, and this node still keeps the records that the member lacks.
-Otherwise, this node sends the differences between the trees: the entries that the member lacks, in buckets whose sums
-differ. Outcomes, uploads and the subsequent log records follow. The member itself keeps the records that are logged
-after START is delivered.
+There are two kinds of transfer. The first contains only log records, and is used if all of these conditions hold:
+
+- The member's tree is usable.
+- The two logs are identical at least up to the last record that the member has applied.
+- This node still has the records that the member lacks.
+
+Otherwise, this node sends the tree entries that the member lacks, from the hash buckets whose sums differ. These are
+followed by the operations' outcomes, the staged uploads and the subsequent log records. In both cases, the member
+buffers the records that are logged after the START message is delivered.
 
 At most MAX_OUTSTANDING bytes are in flight at a time, so a transfer never saturates the ring. The number of entries in
 flight and per turn is also limited, because all members must process them quickly.
@@ -77,7 +81,7 @@ def differing_buckets(state: TreeState, need: Need) -> tuple[int, ...]:
 
 
 def expects_have(need: Need) -> bool:
-    """Return True if the member will answer START with its entries in the differing buckets."""
+    """Return True if the member will answer START with a HAVE message, which lists the entries that it already has."""
     return not need.everything and any(need.sums)
 
 
@@ -86,7 +90,7 @@ _LAST = (Item.END, b"")  # marks the end of the iterator; a real END item has a 
 
 
 class TransferSender:
-    """Sends one transfer. It gives the member the state that this node has when START is delivered."""
+    """Sends one transfer, which contains this node's state as of the delivery of the START message."""
 
     def __init__(self, start: Start, need: Need, state: TreeState, log: ReplicatedLog, committed: int) -> None:
         self.start = start
@@ -125,7 +129,7 @@ class TransferSender:
         self._in_flight.popleft()
 
     def resume(self) -> None:
-        """Resume sending in a new turn."""
+        """Resume sending after a pause, with a fresh budget of work."""
         self.paused, self._cost = False, 0
 
     def next_chunk(self) -> Chunk | None:

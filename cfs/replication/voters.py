@@ -26,7 +26,8 @@ def next_change(
     Return None if no change is needed, or if the ready members are not a majority of both the old and the new set.
 
     nodes:   the configured nodes and their votes; empty while unknown.
-    lowered: the nodes to keep even while they are absent; None to keep all configured nodes.
+    lowered: the nodes that remain voters even while absent. Other absent nodes are removed from the voter set. If None,
+             all configured nodes remain voters.
     """
     if not nodes:
         return None

@@ -42,11 +42,11 @@ class DeviceVote(Enum):
 
 
 def reported_stores(primary: Primary, sets: tuple[VoterSet, ...]) -> Stores | None:
-    """Return the members' store states for the arbiter (see `member_stores`).
+    """Return the state of each member's store, to be sent to the arbiter (see `member_stores`).
 
-    Failed disks are reported only while half of the data is about to open a primary. The arbiter must not record a half
-    that cannot write, because that would lock out the other half. At any other time, a refusal by the arbiter would
-    only cost the members their quorum.
+    Failed disks are reported only during a tie: the members have exactly half of the votes and have not yet opened the
+    store for writes. The arbiter must not choose a half that cannot write, because that would lock out the other half.
+    At any other time, reporting failed disks has no benefit and could cost the members their quorum.
     """
     is_tie = primary.choice is not None and primary.choice.half and not primary.opened
     return member_stores(primary, sets, by_disks=is_tie)
@@ -55,9 +55,9 @@ def reported_stores(primary: Primary, sets: tuple[VoterSet, ...]) -> Stores | No
 def member_stores(primary: Primary, sets: tuple[VoterSet, ...], by_disks: bool = True) -> Stores | None:
     """Return the state of each member's store; None until all members have reported in this configuration.
 
-    sets:     the voter sets that must each have enough votes. The result uses the set in which the good stores have the
-              smallest share of the votes.
-    by_disks: if True, a store does not count as good while its disk has failed or hangs.
+    sets:     the voter sets that must each have enough votes. If there are several, the result is based on the one in
+              which the healthy stores have the smallest share of the votes.
+    by_disks: if True, a store does not count as healthy while its disk has failed or hangs.
     """
     choice = primary.choice
     if choice is None:
@@ -93,7 +93,7 @@ def _origin(primary: Primary) -> RingId:
 
 
 def _proof(primary: Primary, node: NodeId) -> Proof:
-    """Return the era and ring of the newest epoch on a member's disk that lists this member as a holder."""
+    """Return the era and ring id of the newest epoch on a member's disk that lists the member as having the data."""
     choice = primary.choice
     if (
         choice is not None
@@ -107,17 +107,17 @@ def _proof(primary: Primary, node: NodeId) -> Proof:
 
 
 def lacks_holders(primary: Primary, active: VoterSet) -> bool:
-    """Return True if ready members that the epoch does not list as holders have at least half of the votes.
+    """Return True if the ready members that are not listed in the current epoch's record have at least half the votes.
 
-    These members got their votes after the epoch was opened, so they could not prove to the arbiter that they have the
-    epoch's writes. The epoch of the next ring will list them.
+    These members became voters after the epoch was opened. They therefore cannot prove to the arbiter that they have
+    the epoch's writes. The epoch of the next ring will list them.
     """
     votes = votes_of(primary.ready.difference(primary.holders), active)
     return primary.opened and primary.kind == "majority" and votes > 0 and 2 * votes >= total_votes(active)
 
 
 class _Phase(Enum):
-    """The state of the barrier that proves that all members are present."""
+    """The progress of the BARRIER message that checks whether all members are still in the ring."""
 
     IDLE = 0
     SENT = 1
@@ -127,12 +127,13 @@ class _Phase(Enum):
 class QuorumDevice:
     """Tracks this node's quorum device, and decides whether members with half of the store's votes may continue.
 
-    configured: True if a quorum device with a host is configured.
+    configured: True if a quorum device with an arbiter host is configured.
     vote:       the arbiter's vote for the current ring.
     answer:     the arbiter's explanation of its vote; None if it has not sent one yet.
-    unbroken:   True if the arbiter cannot have voted for another ring since this node was in a majority epoch. All
-                members of that ring must have the epoch on disk, and the arbiter must not have refused or disconnected
-                this node since. Needed only for arbiters that keep no record.
+    unbroken:   True if the arbiter cannot have voted for another ring since this node was last in a data majority. This
+                requires that all members of that majority's ring had its epoch on disk. It also requires that the
+                arbiter has not refused or disconnected this node since then. The flag is needed only for arbiters that
+                do not record which nodes have the newest writes.
     """
 
     def __init__(self, me: NodeId) -> None:
@@ -154,7 +155,9 @@ class QuorumDevice:
     # --- half of the data ----------------------------------------------------------------------------------------
 
     def refusal(self, primary: Primary, log: ReplicatedLog) -> str:
-        """Return the reason for not opening the chosen primary, in one sentence; empty if it may open.
+        """Return the reason why the members may not open the store for writes, in one sentence; empty if they may.
+
+        Only the rules for a quorum device are checked.
 
         log: this node's log.
         """
@@ -173,7 +176,10 @@ class QuorumDevice:
         return self.explain(primary) or "half of the data is present: waiting for the arbiter's vote"
 
     def _was_present(self, primary: Primary) -> bool:
-        """Return True if a member with a good store can rule out that the arbiter voted for others (see `unbroken`)."""
+        """Return True if any member with an intact store has reported the `unbroken` flag.
+
+        The flag means that the arbiter cannot have voted for another ring.
+        """
         assert primary.choice is not None
         unbroken = {node for node in primary.choice.good if primary.reports[node].unbroken}
         return bool(unbroken) and (self.unbroken or self.me not in unbroken)
@@ -211,7 +217,8 @@ class QuorumDevice:
     def next_probe(self, primary: Primary) -> int | None:
         """Return the number of a BARRIER message to send now, or None.
 
-        The message's delivery proves that all members were still in this ring after the arbiter had voted for the ring.
+        The message is sent after the arbiter has voted for this ring. Its delivery proves that no member had left the
+        ring by then.
         """
         if self.unbroken or self._phase is not _Phase.IDLE or self.vote is not DeviceVote.FOREIGN:
             return None
@@ -227,7 +234,7 @@ class QuorumDevice:
             self._phase = _Phase.DELIVERED
 
     def update(self, primary: Primary) -> None:
-        """Set `unbroken` once all members have the majority epoch on disk."""
+        """Set the `unbroken` flag once the BARRIER is delivered and all members have the current epoch on disk."""
         if self._phase is _Phase.DELIVERED and all(
             primary.claims.get(node, 0) >= primary.first_index for node in primary.members
         ):
@@ -235,7 +242,7 @@ class QuorumDevice:
 
 
 def _all_holders_present(primary: Primary, log: ReplicatedLog) -> bool:
-    """Return True if the newest epoch was opened by half of the data, and all its holders are present and healthy."""
+    """Return True if the newest epoch is of kind WITNESSED, and all nodes that opened it are present and healthy."""
     choice = primary.choice
     assert choice is not None
     if not log.epochs:
@@ -248,7 +255,10 @@ def _all_holders_present(primary: Primary, log: ReplicatedLog) -> bool:
 
 
 def _lost_for_good(primary: Primary) -> frozenset[NodeId]:
-    """Return the members whose stores are lost. The result is empty if any voter is absent and may have their data."""
+    """Return the members whose stores are permanently lost.
+
+    The result is empty if any voter is absent, because that voter may still have the data.
+    """
     choice = primary.choice
     if choice is None or not set(choice.voter_set.votes) <= set(primary.members):
         return frozenset()

@@ -41,9 +41,9 @@ _ENTRY_COST = 256  # bytes counted for each entry in addition to its content
 
 
 class _Rejected(Exception):  # noqa: N818  internal to this file
-    """Raised to reject an operation before it has changed anything. A transaction rolls back its earlier parts.
+    """Raised to reject an operation without changing the tree. In a transaction, the earlier parts are rolled back.
 
-    part: for a transaction, the number of the condition or part that failed; else 0.
+    part: for a transaction, the number of the condition or part that failed; otherwise 0.
     """
 
     def __init__(self, code: Code, detail: int = 0, part: int = 0) -> None:
@@ -423,7 +423,7 @@ class OperationApplier:
         )
 
     def _record_change(self, operation: Operation, op: str, path: str, to: str | None = None) -> Result:
-        """Assign the next revision to the latest change to the tree, and record the change."""
+        """Increment the tree's revision, and record a completed change under the new revision."""
         self._tree.revision += 1
         revision = self._tree.revision
         self._changes.append(TreeChange(revision, op, path, to, operation.writer, operation.time))

@@ -1,7 +1,7 @@
-"""Defines the tree's entries, and plain-data classes for a whole TreeState and for changes to it.
+"""Defines the tree's entries, and the data classes for a snapshot of a TreeState (image) and its changes (delta).
 
 Entry and StagedUpload objects are never modified, only replaced. An image or a delta can therefore share them with the
-live state and be passed to another thread.
+live state, and can safely be passed to another thread.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Maps paths to entries in many small dicts, so that no step takes time in proportion to the size of the tree.
+"""Maps paths to entries in many small dicts, so that no single step slows down as the tree grows.
 
 A single dict of 100,000 entries blocks the event loop for several milliseconds whenever it is resized, copied or freed.
-Here each bucket (cfs/tree/digest.py) has its own dict. Copies share these dicts until one side changes them.
+Here each hash bucket (cfs/tree/digest.py) has its own dict. Copies of a table share these dicts (copy-on-write).
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class EntryTable(MutableMapping[str, Entry]):
         return self._buckets[bucket_of(path)].get(path)
 
     def each_entry(self) -> Iterator[Entry]:
-        """Return the same entries as `values`, but without looking up their paths, which may be corrupt in memory."""
+        """Iterate over all entries. Unlike `values`, this does not look up their paths, which may be corrupt."""
         return chain.from_iterable([bucket.values() for bucket in self._buckets])
 
     def __setitem__(self, path: str, entry: Entry) -> None:

@@ -34,7 +34,7 @@ class History:
             self._changes.append(change)
 
     def changes_since(self, revision: int, limit: int | None = None) -> list[TreeChange]:
-        """Return the first `limit` changes after `revision`, oldest first; None returns all of them.
+        """Return up to `limit` changes after `revision`, oldest first. If `limit` is None, return all of them.
 
         The result is empty if there is no later revision. Raises Compacted if any later changes are no longer kept.
         """

@@ -163,8 +163,10 @@ def apply_request(
 
     The detail depends on the action:
 
-        ACQUIRE, TRY  the token, 0 = waiting; if refused, the node that holds the lease or the maximum queue length
-        RELEASE       the number of sessions removed
+        ACQUIRE, TRY          the fencing token, or 0 if the session must wait
+        TRY, lease is taken   the node that holds the lease
+        ACQUIRE, queue full   the maximum queue length
+        RELEASE               the number of sessions removed
     """
     now = f"{datetime.fromtimestamp(by.time // 1_000_000_000, UTC):%Y-%m-%dT%H:%M:%SZ}"
     if request.action is Action.RELEASE:

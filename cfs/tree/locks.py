@@ -4,8 +4,7 @@ A lock is a directory in `priv/lock`. It belongs to the node that created it, an
 acquires a lock, rmdir releases it, and utimes renews it.
 
 Each renewal changes the lock's revision. If the revision has not changed for 120 seconds, any node may propose to
-delete the lock, on the condition that its revision is still the same. If a renewal is logged first, the deletion is
-refused.
+delete the lock. The deletion is conditional on that revision, so it is refused if a renewal is logged first.
 """
 
 from __future__ import annotations

@@ -97,17 +97,17 @@ class Operation:
 
     id:         16 random bytes chosen by the client. A retry has the same id, so the operation is applied only once.
     writer:     the node that proposes the operation.
-    time:       the client's time in Unix nanoseconds, 0 to MAX_TIME. It becomes the entry's mtime and affects no
-                decision.
+    time:       the client's time in Unix nanoseconds, 0 to MAX_TIME. It is used only as the entry's mtime.
     since:      a log index that was committed before the operation was *first* proposed; 0 = unknown. Every retry has
-                the same value. An operation is refused as EXPIRED if it is logged at or before `since`, or more than
-                OUTCOMES indexes after it, because the outcome of an earlier attempt may have been dropped. This ensures
-                that no operation is applied twice. A value that is too small only makes the operation expire earlier.
+                the same value. The operation must be logged after `since`, and at most OUTCOMES indexes after it.
+                Otherwise, it is refused as EXPIRED, because the outcome of an earlier attempt may have been dropped.
+                This ensures that no operation is applied twice. A value that is too small is safe: the operation only
+                expires earlier.
     condition:  the revision that the entry at `path` must have; 0 = the entry must not exist; None = no condition.
-    conditions: the revisions that a TRANSACTION requires, by path. For a lease, the token is compared instead
+    conditions: the revisions that a TRANSACTION requires, by path. For a lease, the fencing token is compared instead
                 (cfs/tree/leases.py).
-    parts:      the operations of a TRANSACTION. Their `writer`, `id` and `since` are ignored; a `time` of 0 stands for
-                the transaction's time.
+    parts:      the operations of a TRANSACTION. Their `writer`, `id` and `since` are ignored. A part whose `time` is 0
+                uses the transaction's time.
     """
 
     id: bytes
@@ -134,7 +134,8 @@ class Operation:
     def encode(self) -> bytes:
         """Encode the operation.
 
-        Raises TooLarge (data or path), NameInvalid (not UTF-8) or BadArgument (a number out of range).
+        Raises TooLarge if the data, a path or a transaction is too large.
+        Raises NameInvalid if a path is not valid UTF-8, and BadArgument if a number is out of range.
         """
         path, to = _encode_path(self.path), _encode_path(self.to)
         staging = self.staging if self.kind in (Kind.STAGE, Kind.PUT_STAGED, Kind.DROP_STAGED) else bytes(ID_BYTES)
@@ -294,19 +295,20 @@ class Result:
     """The outcome of an operation, stored in 25 bytes.
 
     index:    the log index at which the operation was first applied.
-    revision: if OK, the revision of the operation's last change, or of the existing entry if nothing had to change. For
-              a refused TRANSACTION, the number of the failed condition or part, counted from 1, conditions first.
-    detail:   depends on `code`:
+    revision: on success, the revision of the operation's last change. If nothing had to change, it is the revision of
+              the existing entry. For a refused TRANSACTION, it is the number of the failed condition or part. Numbers
+              start at 1, and conditions come before parts.
+    detail:   depends on `code` and on the kind of operation:
 
         CONFLICT                       the entry's current revision; 0 = it does not exist
         TOO_LARGE, TOO_DEEP, NO_SPACE  the limit that was exceeded
         EXISTS                         the number of the guest that already exists, if that is the reason
         EXPIRED                        1 = logged at or before `since`; 0 = logged too far after it
         DENIED                         the node that holds the lock, if that is the reason
-        OK, DELETE                     the number of entries removed
-        OK or INVALID, STAGE           the number of bytes staged so far
+        OK for a DELETE                the number of entries removed
+        OK or INVALID for a STAGE      the number of bytes staged so far
         STAGING_GONE                   the number of bytes staged so far
-        any code, LEASE                see `apply_request` in cfs/tree/leases.py
+        any code for a LEASE           see `apply_request` in cfs/tree/leases.py
     """
 
     code: Code

@@ -109,7 +109,10 @@ def outcome_error(operation: Operation, result: Result) -> Refused | OutcomeUnkn
 
 
 def describe_target(operation: Operation) -> str:
-    """Return the target of an operation for the start of a message. A transaction is named after its first part."""
+    """Return the name of an operation's target, for use at the start of an error message.
+
+    For a transaction, name the target of its first part, followed by the number of other parts.
+    """
     if operation.kind is Kind.LEASE:
         return f"lease {leases.lease_name(operation.path)}"
     if operation.parts:
@@ -138,8 +141,8 @@ def _transaction_error(operation: Operation, result: Result) -> Refused | Outcom
 def expired_error(operation: Operation, ahead: bool = False) -> Expired:
     """Return the error for an expired operation.
 
-    ahead: True if the operation was logged at or before `since`. In that case, no earlier attempt can have been applied
-           in this history.
+    ahead: True if the operation was logged at or before its `since` index. This means that the store has been replaced
+           since the first attempt, so no earlier attempt can have been applied to the current store.
     """
     name = describe_target(operation)
     if ahead:

@@ -26,11 +26,11 @@ def normalize(path: str) -> str:
 
 
 def check_path(path: str, depth: int) -> Code:
-    """Return OK, NAME_INVALID or TOO_DEEP for a path.
+    """Validate a path, and return OK, NAME_INVALID or TOO_DEEP.
 
-    The root is invalid, because no operation may change it.
+    The root counts as invalid, because no operation may change it.
 
-    depth: the maximum number of names in a path.
+    depth: the maximum number of components in a path.
     """
     parts = path.split("/")
     if len(parts) > depth:

@@ -57,10 +57,10 @@ def is_key(path: str) -> bool:
 
 
 def is_reserved(path: str) -> bool:
-    """Return True if `path` is reserved for files that may specify commands, keys, identities, rights or host paths.
+    """Return True if `path` is reserved, which means that only ADMIN may change it.
 
-    Only the first path component is checked. An ordinary directory therefore contains nothing reserved, and can be
-    moved as a whole.
+    Reserved files may specify commands, keys, identities, permissions or paths on the host. Only the first path
+    component is checked. An ordinary directory therefore contains nothing reserved, and can be moved as a whole.
     """
     first = path.partition("/")[0]
     if not first or first in _RESERVED or first.startswith(_RESERVED_PREFIXES):
@@ -78,7 +78,7 @@ def may_contain_private(path: str) -> bool:
 
 
 def after_private(path: str) -> str:
-    """Return a string that sorts after everything in a private directory and before all later paths.
+    """Return a sort key for skipping a private directory: it sorts after the contents, but before all later paths.
 
     path: the private directory, or a path in it.
     """
@@ -88,11 +88,13 @@ def after_private(path: str) -> str:
 
 
 def mode_bits(path: str, directory: bool, writable: bool, group: Caller) -> int:
-    """Return the permission bits: 0755 for directories and 0640 for files, or 0700 and 0600 if `group` has no access.
+    """Return an entry's permission bits.
 
-    While the store is not writable, the write bits are cleared. The root directory always has 0755, as in pmxcfs.
+    Directories have 0755 and files 0640. If `group` has no access to the entry, they have 0700 and 0600 instead. While
+    the store is not writable, the write bits are cleared. The root directory always has 0755, as in pmxcfs.
 
-    group: the role of the file's group. It can never write, because the mount makes all changes with root's rights.
+    group: the rights of the file's group. The group never gets write permission, because the mount makes all changes
+           with root's rights.
     """
     if not path:
         return 0o755
@@ -114,5 +116,5 @@ def may_read(caller: Caller, path: str) -> bool:
 
 
 def may_change(caller: Caller, path: str) -> bool:
-    """Return True if the caller may write, create, rename or delete an entry, with everything below it."""
+    """Return True if the caller may write, create, rename or delete the entry at `path` and all entries below it."""
     return caller is Caller.ADMIN or (Caller.GROUP in caller and not is_reserved(path))

@@ -1,8 +1,8 @@
 """Detects memory corruption by recomputing the digests of the tree's entries, a few at a time.
 
-Each entry's digest was computed when the entry was created, and the tree's digest depends only on these values
+An entry's digest is computed once, when the entry is created. The tree's digest depends only on these stored values
 (cfs/tree/digest.py). Comparing the members' tree digests therefore detects trees that have diverged, but not a bit that
-has since flipped in memory (docs/reference/guarantees.md, S4 and S6).
+flips in memory later (docs/reference/guarantees.md, S4 and S6).
 """
 
 from __future__ import annotations

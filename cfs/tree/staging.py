@@ -82,6 +82,6 @@ class Staging:
 
 
 def make_upload(data: bytes, touched: int) -> StagedUpload:
-    """Return an upload with this content, split into chunks as in `Staging`."""
+    """Create a staged upload from `data`, split into chunks of INLINE_BYTES."""
     chunks = tuple(data[start : start + INLINE_BYTES] for start in range(0, len(data), INLINE_BYTES))
     return StagedUpload(chunks, len(data), touched)

@@ -2,9 +2,11 @@
 
 `apply` is deterministic and accepts every decoded operation. Nodes that apply the same log have the same state, except
 for the history kept for watchers. Every condition is checked here, in log order. Invariants between any two calls:
-    same revision <=> same digest, on nodes that applied the same log
-    an operation id is applied at most once within `window` log indexes
-    an operation with `since` is applied at most once, ever: it is EXPIRED once an earlier outcome may have been dropped
+
+- On nodes that applied the same log, the digests are equal if and only if the revisions are equal.
+- An operation id is applied at most once within `window` log indexes.
+- An operation with a `since` index is never applied twice. It is refused as EXPIRED once the outcome of an earlier
+  attempt may have been dropped.
 """
 
 from __future__ import annotations
@@ -87,7 +89,7 @@ class TreeState:
         return self._applier.dry_run(operation, path)
 
     def is_expired(self, operation: Operation) -> bool:
-        """Return True if the operation would be EXPIRED at every later log index."""
+        """Return True if the operation is so old that any further attempt would be refused as EXPIRED."""
         return bool(operation.since) and self.index - operation.since >= self._window
 
     def advance(self, index: int) -> None:
@@ -178,7 +180,9 @@ class TreeState:
         return bytes(entry.data)
 
     def ls(self, path: str = "", recursive: bool = False) -> list[Entry]:
-        """Return a directory's entries sorted by path, or the file itself. Raises the same errors as `stat`.
+        """Return a directory's entries, sorted by path. For a file, return a list with only that file.
+
+        Raises the same errors as `stat`.
 
         recursive: include all entries below the directory.
         """

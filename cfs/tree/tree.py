@@ -1,12 +1,13 @@
 """Holds the tree in memory: entries by path, children by directory, and totals.
 
 The cost of an operation depends only on the entries it touches. Invariants between any two calls:
-    every entry's parent is the root or another directory in the tree
-    size == total bytes of all files; digest holds the sums of all entries' digests
-    dirty holds exactly the paths changed since `TreeState.take_delta`, each with its current entry (None = removed)
-    a directory that has been listed in pages keeps its names sorted, so the next page costs only its own entries
-    guests holds exactly the guest configurations among the entries
-    replaced holds the entries changed or removed since `take_replaced`
+
+- Every entry's parent is the root or another directory in the tree.
+- `size` is the total size of all files in bytes, and `digest` holds the sums of all entries' digests.
+- `dirty` maps each path changed since `TreeState.take_delta` to its current entry, or to None if it was removed.
+- Once a directory has been listed in pages, its names are kept sorted. A page's cost then depends only on its size.
+- `guests` indexes exactly the guest configuration files in the tree.
+- `replaced` holds the entries changed or removed since `take_replaced`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Holds the workflows of administration. Commands, pages and the API use them; they never print or prompt."""
+"""Contains the administrative workflows. Commands, web pages and the API call them. They never print or prompt."""

@@ -56,14 +56,14 @@ class Token(TypedDict):
 
 
 def parse_name(text: str) -> str:
-    """Return the name of a user or a token unchanged. Raises ValueError."""
+    """Validate the name of a user or an API token, and return it unchanged. Raises ValueError if it is invalid."""
     if not web_users.is_name(text):
         raise ValueError("expected up to 32 lowercase letters, digits, dots, hyphens and underscores")
     return text
 
 
 def parse_lifetime(text: str) -> float:
-    """Convert a number of days to seconds, and `never` to 0. Raises ValueError."""
+    """Convert a lifetime in days to seconds, and `never` to 0. Raises ValueError if the text is invalid."""
     if text == "never":
         return 0.0
     if not (text.isascii() and text.isdigit() and 0 < int(text) <= 3650):
@@ -105,7 +105,10 @@ def list_users(client: Client) -> list[User]:
 
 
 def set_password(client: Client, name: str, read_password: Callable[[], str], *, dry_run: bool) -> UserChange:
-    """Change a user's password, and keep the second factor. Raises NotFound. read_password: see `add_user`."""
+    """Change a user's password without changing the second factor. Raises NotFound if the user does not exist.
+
+    read_password: see `add_user`.
+    """
     if name == ADMIN:
         raise UsageError("the password of `admin` is the cluster's password", _CHANGE_ADMIN)
     file, revision = _read_user(client, name)
@@ -181,7 +184,10 @@ def _read_user(client: Client, name: str) -> tuple[bytes, int]:
 
 
 def create_token(client: Client, name: str, role: Role, lifetime: float, *, dry_run: bool) -> NewToken:
-    """Create a token. Only the result contains its secret. Raises Conflict. lifetime: seconds, or 0 for no limit."""
+    """Create an API token. Its secret is returned, but never stored. Raises Conflict if the name is taken.
+
+    lifetime: the token's lifetime in seconds, or 0 for no limit.
+    """
     now, secret = time.time(), web_users.new_secret()
     expires = now + lifetime if lifetime else None
     record = ApiToken(web_users.secret_digest(secret), role, audit.current_user()[0], now, expires)
@@ -191,7 +197,7 @@ def create_token(client: Client, name: str, role: Role, lifetime: float, *, dry_
 
 
 def list_tokens(client: Client) -> list[Token]:
-    """Return all tokens whose records can be read, without their digests."""
+    """Return all API tokens whose records can be read. The digests of their secrets are omitted."""
     now, tokens = time.time(), list[Token]()
     for name, file in sorted(_read_all(client, API_TOKENS).items()):
         if (token := ApiToken.read(file)) is not None:
@@ -210,7 +216,7 @@ def remove_token(client: Client, name: str, *, dry_run: bool) -> Changes:
 
 
 def _read_all(client: Client, folder: str) -> dict[str, bytes]:
-    """Return name -> content for the records in a folder."""
+    """Read all records in a directory of the tree. Return their contents by file name."""
     with contextlib.suppress(NotFound):
         return {
             entry["path"].rpartition("/")[2]: client.cat(entry["path"])["data"]
@@ -221,7 +227,10 @@ def _read_all(client: Client, folder: str) -> dict[str, bytes]:
 
 
 def _create(client: Client, path: str, data: bytes, what: str, dry_run: bool) -> None:
-    """Create a record. Raises Conflict if it exists. what: its name in the error message, such as `user anna`."""
+    """Create the record of a user or an API token. Raises Conflict if it already exists.
+
+    what: the record's name in the error message, such as `user anna`.
+    """
     exists = Conflict(f"{what} already exists", "nothing was changed")
     if dry_run:
         with contextlib.suppress(NotFound):

@@ -21,10 +21,10 @@ Choose = Callable[[str, Sequence[InterfaceAddress]], str]
 def resolve_own_links(
     given: Mapping[int, LinkAddress], name: str, ip_version: str = DEFAULT_IP_VERSION, choose: Choose | None = None
 ) -> dict[int, LinkAddress]:
-    """Return this node's links with IP addresses instead of host names. Raises UsageError.
+    """Return this node's links, with host names resolved to IP addresses.
 
-    If no link is given, link 0 uses `default_address`. The configuration stores IP addresses, because a host name may
-    later resolve to a different address.
+    The configuration stores IP addresses, because a host name may later resolve to a different address. If no link is
+    given, link 0 uses `default_address`. Raises UsageError if an address is unusable or is given for two links.
     """
     if not given:
         return {0: LinkAddress(default_address(name, ip_version, choose))}
@@ -64,10 +64,12 @@ def _own(link: int, address: str, ip_version: str) -> str:
 
 
 def default_address(name: str, ip_version: str, choose: Choose | None = None) -> str:
-    """Return the address that the host's name resolves to. Raises UsageError.
+    """Return the default address for link 0, which is normally the local address that the host's name resolves to.
 
-    If the name does not resolve, or only to a loopback address as on Debian, return the host's only IPv4 address. A
-    host without IPv4 uses its only IPv6 address. In all other cases, `choose` decides.
+    The name may not resolve, or may resolve to a loopback address, as on Debian. In that case, return the host's IPv4
+    address if it has exactly one. A host without IPv4 uses its IPv6 address if it has exactly one.
+
+    In all other cases, call `choose` to pick an address. Raises UsageError if no address is chosen.
     """
     ip, usable = resolve_address(name, ip_version), _usable()
     is_loopback = ip is not None and ipaddress.ip_address(ip.partition("%")[0]).is_loopback

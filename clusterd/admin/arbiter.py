@@ -36,9 +36,9 @@ def set_up_arbiter(
 
     read_token:     returns the arbiter's token. It is called only if the cluster is not enrolled with the arbiter.
     confirm:        asks the user a question, and raises an error to cancel.
-    corosync_files: the files with the CA, the signed certificate and the key for a corosync-qnetd; otherwise None.
-                    If the list is empty and the cluster has no such credentials, only a certificate request is written
-                    (corosync_arbiter.py).
+    corosync_files: for a corosync-qnetd, the files with the CA, the signed certificate and the key. None for any other
+                    arbiter. An empty list selects the credentials that the cluster has stored for this arbiter. If
+                    there are none, this function only writes a certificate request (corosync_arbiter.py).
     """
     client.connect().check_change({})
     steps, status = Recorder(report), client.status()
@@ -76,7 +76,10 @@ def set_up_arbiter(
 def remove_arbiter(
     client: Client, *, confirm: Callable[[str], None], dry_run: bool, report: Report
 ) -> Outcome[ArbiterRemoval]:
-    """Remove the arbiter from the cluster. confirm: see `set_up_arbiter`."""
+    """Remove the arbiter from the cluster.
+
+    confirm: asks the user a question, and raises an error to cancel.
+    """
     client.connect().check_change({})
     steps, device = Recorder(report), client.qdevice()["qdevice"]
     result: ArbiterRemoval = {"removed": False, "dry_run": dry_run, "changed": steps.steps}
@@ -104,7 +107,10 @@ def _enroll(
     dry_run: bool,
     report: Report,
 ) -> DeviceCredentials | None:
-    """Return new credentials, or None if the arbiter accepts the present ones. A dry run only checks the token."""
+    """Enroll the cluster with the arbiter, and return the new credentials.
+
+    Return None if the arbiter accepts the existing credentials. A dry run only checks the token, and returns None.
+    """
     if quorum_device.has_valid_key(client, arbiter, config):
         report("the arbiter knows this cluster, and accepts it without a token")
         return None
@@ -123,7 +129,11 @@ def _enroll(
 def _find_signed(
     client: Client, config: ClusterConfig, arbiter: Arbiter, files: Sequence[str]
 ) -> DeviceCredentials | None:
-    """Return the credentials for a corosync-qnetd from the files or, without files, those stored in the cluster."""
+    """Read the credentials for a corosync-qnetd from `files`.
+
+    If `files` is empty and this arbiter is already configured, return the cluster's stored credentials. If `files` is
+    empty and the arbiter is new, return None.
+    """
     present, _ = arbiter_key.read_credentials(client)
     if files:
         return corosync_certificates.read_credentials(list(files), config.cluster_name)

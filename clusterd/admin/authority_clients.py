@@ -14,7 +14,10 @@ RECENT_DAYS = 30
 
 
 def find_affected(client: Client, removed: str = "") -> list[str]:
-    """Return warnings about replacing the certificate authority. removed: the node being removed, if any."""
+    """Return warnings about the effects of replacing the cluster's certificate authority.
+
+    removed: the name of the node being removed, if any.
+    """
     nodes = [node["name"] for node in client.nodes()["nodes"]]
     own, values = [], []
     for node in nodes:
@@ -31,7 +34,10 @@ def find_affected(client: Client, removed: str = "") -> list[str]:
 
 
 def last_uses(values: Iterable[bytes]) -> dict[str, float]:
-    """Return API token -> Unix time of its last use. values: the status values TOKEN_USES of the nodes."""
+    """Return the Unix time at which each API token was last used, by token name.
+
+    values: the TOKEN_USES status value that each node has published.
+    """
     uses: dict[str, float] = {}
     for value in values:
         uses |= {name: max(then, uses.get(name, 0.0)) for name, then in decode_token_uses(value).items()}

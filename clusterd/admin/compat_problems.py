@@ -27,7 +27,10 @@ _RECENT = 3600.0
 
 
 def find_problems(answer: Programs, own_host: bool) -> Iterator[Problem]:
-    """Yield the problems that prevent programs from using this node. own_host: False if the node belongs to a lab."""
+    """Yield the problems that keep programs written for corosync or pmxcfs from using this node.
+
+    own_host: False if the node belongs to a lab. The checks of the host itself are then skipped.
+    """
     if own_host:
         yield from _find_host_problems()
     connected = {(one["service"], one["name"], one["uid"]) for one in answer["connected"]}
@@ -89,5 +92,8 @@ def _command_line(pid: int) -> str:
 
 
 def _warning(text: str, fix: str | None, *, code: str, since: float | None = None) -> Problem:
-    """Return a warning. since: Unix time at which it began; by default now, because the daemon does not track it."""
+    """Return a warning about programs written for corosync or pmxcfs.
+
+    since: the Unix time at which the problem began. It defaults to now, because the daemon does not track that time.
+    """
     return warning("programs", None, text, fix, code=code, since=since or time.time())

@@ -1,4 +1,4 @@
-"""Requests a certificate from a corosync-qnetd, whose administrator must sign it by hand."""
+"""Requests a certificate from a corosync-qnetd arbiter. The arbiter's administrator must sign the request manually."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ class ArbiterSetup(Changes):
 
 
 def request_certificate(cluster: str, arbiter: Arbiter, *, dry_run: bool) -> ArbiterSetup:
-    """Write a key and a certificate request to the working directory. The result's `next` lists the next commands."""
+    """Write a key and a certificate request to the working directory.
+
+    The result's field `next` lists the commands that the administrator must run afterwards.
+    """
     if dry_run:
         return {"qdevice": None, "dry_run": True, "changed": [], "warnings": []}
     name = f"qdevice-{cluster}"

@@ -25,9 +25,12 @@ FILES = "the arbiter's CA, the cluster's certificate and its key, or a .p12 file
 
 
 def read_credentials(files: Sequence[str], cluster: str) -> DeviceCredentials:
-    """Return the credentials in these files. Raises UsageError if anything is missing or does not match.
+    """Return the cluster's credentials for the arbiter, read from these files.
 
-    The credentials list no nodes, because a removed node's key cannot be replaced without an administrator.
+    The credentials have an empty node list, so the key is not replaced automatically when a node is removed. Automatic
+    replacement is impossible with corosync-qnetd, where an administrator must sign each new key.
+
+    Raises UsageError if the key or a certificate is missing or does not match.
     """
     keys: list[PrivateKeyTypes] = []
     found: list[x509.Certificate] = []
@@ -57,7 +60,10 @@ def read_credentials(files: Sequence[str], cluster: str) -> DeviceCredentials:
 
 
 def _read(data: bytes, keys: list[PrivateKeyTypes], found: list[x509.Certificate]) -> None:
-    """Add the keys and certificates in a file to the lists. Raises ValueError or TypeError."""
+    """Parse a file's contents, and append its private keys to `keys` and its certificates to `found`.
+
+    Raises ValueError or TypeError if the data cannot be parsed.
+    """
     blocks = list(_PEM.finditer(data))
     for block in blocks:
         if block[1].endswith(b"PRIVATE KEY"):

@@ -52,7 +52,7 @@ def host_name() -> str:
 
 
 def node_names(paths: NodePaths) -> set[str]:
-    """Return the names under which this host's own files may be stored: the host's name and the node's name.
+    """Return this host's name and its node name. The host's own files may be stored under either one.
 
     Raises Conflict if the configuration is invalid.
     """
@@ -61,10 +61,10 @@ def node_names(paths: NodePaths) -> set[str]:
 
 
 def create_cluster(paths: NodePaths, new: NewCluster, report: ReportStep) -> Started:
-    """Create the cluster, or complete an interrupted creation of the same cluster.
+    """Create the cluster, or finish creating it if an earlier attempt was interrupted.
 
-    report: called only for steps that were necessary.
-    Raises Conflict if this host is already in another cluster. Also raises Denied, Failed and OSError.
+    report: called for each step that had to be carried out. Steps that were already complete are not reported.
+    Raises Conflict if this host is already in another cluster. May also raise Denied, Failed or OSError.
     """
     found, alone = find_same_cluster(paths, new.cluster), standalone_config(paths)
     was_running = found is not None and service.running_pid(paths) is not None
@@ -105,9 +105,10 @@ def create_cluster(paths: NodePaths, new: NewCluster, report: ReportStep) -> Sta
 
 
 def check_no_corosync_cluster(paths: NodePaths) -> None:
-    """Raise Conflict if corosync runs a cluster or Pacemaker here, because clusterd would take its ports or stop it.
+    """Raise Conflict if this host is in a running corosync cluster, or runs Pacemaker on corosync.
 
-    Debian's package starts corosync as a single node on loopback. That does not count as a cluster.
+    Starting clusterd would take over corosync's ports or stop corosync. Debian's package starts corosync as a single
+    node on loopback by default, which does not count as a cluster.
     """
     if not paths.is_default or not programs.is_running(programs.COROSYNC):
         return
@@ -126,7 +127,10 @@ def _report_leftovers(paths: NodePaths, node: str, report: ReportStep) -> None:
 
 
 def set_password(client: Client, new: str) -> bool:
-    """Set the password for adding nodes, keeping its second factor. Return False if the password is unchanged."""
+    """Set the password for adding nodes. Return False if that password was already set.
+
+    An existing second factor (TOTP) is kept.
+    """
     present, revision = b"", 0
     with contextlib.suppress(NotFound):
         found = client.cat(JOIN_PASSWORD)
@@ -161,7 +165,10 @@ def standalone_config(paths: NodePaths) -> ClusterConfig | None:
 
 
 def cluster_config(paths: NodePaths) -> ClusterConfig | None:
-    """Return this host's configuration if it is in a cluster, otherwise None. Raises Conflict if it is invalid."""
+    """Return this host's configuration, or None if the host is not in a cluster.
+
+    Raises Conflict if the configuration is invalid.
+    """
     found = read_own_config(paths)
     return None if found is None or found.standalone else found
 

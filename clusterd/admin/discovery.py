@@ -40,10 +40,12 @@ class DiscoveredNode(NamedTuple):
 
 
 def warn_of_same_name(cluster: str, links: Collection[str], members: Collection[str] = ()) -> str:
-    """Return a warning if another cluster with this name replies on a network that this host's links use, otherwise "".
+    """Return a warning if another cluster with the same name is found nearby, otherwise "".
 
-    links:   addresses of this host.
-    members: addresses of the nodes in this host's own cluster.
+    Only the networks that this host's links use are searched.
+
+    links:   this host's link addresses.
+    members: the addresses of the nodes in this host's own cluster.
     """
     here = interfaces.list_addresses()
     used = {one.interface for one in here if one.ip in links}  # the other cluster may use IPv4 where this one has IPv6

@@ -12,7 +12,11 @@ _UNCHANGED = ("NO_DAEMON", "NO_QUORUM", "TIMEOUT")  # errors that promise that n
 
 @contextmanager
 def explain_errors() -> Iterator[None]:
-    """Convert OSError to Failed. After a step has made changes, convert "nothing changed" errors to OutcomeUnknown."""
+    """Convert errors raised in the `with` block to the errors that the user should see.
+
+    OSError becomes Failed. Some errors imply that nothing was changed. If an earlier step did make changes, such an
+    error becomes OutcomeUnknown.
+    """
     before = changes.made
     try:
         yield

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def set_expected(client: Client, votes: int, dry_run: bool = False) -> tuple[Quorum, bool]:
-    """Set the expected votes. Return the resulting quorum state, and whether the number has changed."""
+    """Set the expected votes. Return the resulting quorum state, and whether `votes` differs from the old value."""
     differs = client.quorum()["votes"]["expected"] != votes
     verdict = client.set_expected(votes, dry_run=dry_run)  # also sets the minimum for allow_downscale
     return verdict, differs

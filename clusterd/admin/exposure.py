@@ -46,10 +46,10 @@ _COVERED = (
 
 
 class Exposure(NamedTuple):
-    """One category of secrets or settings to review, such as API tokens.
+    """One category of secrets or settings to review after a node's removal, such as API tokens.
 
-    code:    a stable name for programs.
-    names:   this cluster's items in the category; empty if the category is a single item.
+    code:    a stable identifier of the category, for use by programs.
+    names:   the names of the affected items. Empty if the category is a single item, such as the cluster's password.
     command: the command that shows or replaces the items.
     """
 
@@ -97,7 +97,7 @@ def _find_secrets(client: Client, node: str) -> Iterator[Exposure]:
 
 
 def _is_replaceable(credentials: str) -> bool:
-    """Return True if the cluster can replace this key for the arbiter by itself."""
+    """Return True if the cluster can replace these arbiter credentials without an administrator."""
     try:
         return bool(DeviceCredentials.decode(credentials.encode()).nodes)
     except ValueError:

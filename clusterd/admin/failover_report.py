@@ -44,7 +44,10 @@ def explain_failover(client: Client) -> FailoverReport:
 
 
 class FailoverReport:
-    """Reports a cluster's failover times, as JSON data and as text. links: all paths of the daemon's node."""
+    """Reports a cluster's failover times, as JSON data and as text.
+
+    links: the paths from this node to its peers.
+    """
 
     def __init__(self, config: ClusterConfig, links: list[Link]) -> None:
         self.config, self.totem, self.paths = config, config.transport.totem, links
@@ -63,7 +66,10 @@ class FailoverReport:
         ]
 
     def answer(self) -> dict[str, object]:
-        """Return the answer for `--json`, with times in seconds. `next` lists the links that take over, in order."""
+        """Return the output for `--json`, with times in seconds.
+
+        For each peer, the field `next` lists the standby links in the order in which they would take over.
+        """
         timeouts = [*self.timeouts(), self.lease()]
         return {
             "terms": [
@@ -139,7 +145,7 @@ class FailoverReport:
         return peers
 
     def _order(self, rows: list[Link]) -> tuple[list[int], list[int]]:
-        """Return the links that carry data to a peer, and those that take over, in order."""
+        """Return a peer's active links, and its standby links in the order in which they would take over."""
         up = {row["link"]: row["active"] for row in rows if row["state"] == "up"}
         order = [link.link for link in self.links if link.link in up]
         return [link for link in order if up[link]], [link for link in order if not up[link]]

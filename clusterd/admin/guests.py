@@ -28,9 +28,9 @@ class Guests(NamedTuple):
 
 
 def find_guests(paths: NodePaths, names: Collection[str]) -> Guests:
-    """Return the guests in this host's tree, whether or not its daemon is running. Raises OSError and ClientError.
+    """Return the guests in this host's tree, whether or not the daemon is running. Raises OSError or ClientError.
 
-    names: this host's names.
+    names: the names that identify this host. Guests stored under one of them count as its own.
     """
     if service.running_pid(paths) is None:
         found = old_cluster.find_guests(paths)

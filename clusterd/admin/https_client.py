@@ -57,10 +57,11 @@ class HttpsClient:
         return self._call("GET", path, None)
 
     def post(self, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
-        """Send a request and return the reply.
+        """Send a POST request and return the reply.
 
-        Raises Failed, Timeout or OutcomeUnknown if there is no reply, Denied for an unexpected certificate, and any
-        error that the member returns.
+        Raises Failed, Timeout or OutcomeUnknown if no reply arrives.
+        Raises Denied if the member presents an unexpected certificate.
+        If the member replies with an error, that error is raised.
         """
         return self._call("POST", path, json.dumps(body).encode())
 
@@ -103,9 +104,11 @@ class HttpsClient:
 
 
 def find_port(host: str, port: int) -> int:
-    """Return the port of a member's clusterd-web: `port`, or the alternative port if Proxmox VE's web server uses it.
+    """Return the port on which a member's clusterd-web listens.
 
-    The probe is not authenticated. That is safe, because HttpsClient checks the certificate on either port.
+    This is `port`, unless Proxmox VE's web server answers there. In that case, it is clusterd-web's alternative port.
+    The probe is not authenticated. That is safe, because HttpsClient later checks the certificate on either port.
+
     Raises Failed if the host does not accept connections.
     """
     if port != WEB_PORT:
@@ -124,7 +127,7 @@ def find_port(host: str, port: int) -> int:
 
 
 def check_reachable(host: str, port: int) -> None:
-    """Check that the port is open, before the user is asked for a password. Raises Failed."""
+    """Raise Failed unless the host accepts connections on this port. Used before prompting for a password."""
     try:
         open_connection(host, port).close()
     except OSError as error:
@@ -134,9 +137,11 @@ def check_reachable(host: str, port: int) -> None:
 def _exchange(
     connection: _Connection, method: str, path: str, body: bytes | None, seconds: float | None = None
 ) -> tuple[http.client.HTTPResponse, bytes]:
-    """Send a request and read the whole reply within `seconds`, by default TIMEOUT, however slowly it arrives.
+    """Send a request and read the reply.
 
-    Raises OSError, HTTPException and Timeout. If the request changes the cluster, raises OutcomeUnknown instead.
+    seconds: the time limit for the whole exchange, not for each read. Defaults to TIMEOUT.
+    Raises OSError, HTTPException or Timeout if no reply arrives. For a request that changes the cluster, OutcomeUnknown
+    is raised instead.
     """
     sock, where, changes = connection.sock, f"{connection.host}, port {connection.port}", (method, path) in _CHANGES
 

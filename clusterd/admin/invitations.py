@@ -44,10 +44,13 @@ class PasswordChange(TypedDict):
 
 
 def describe_connection(client: Client, address: str | None = None, port: int | None = None) -> ConnectionDetails:
-    """Return this node's connection details, which contain no secret.
+    """Return the details that a new host needs to connect to this node. They contain no secrets.
 
-    address, port: where hosts reach this node's web service; by default, its first link and the usual port.
-    Raises Denied if the user may not add nodes, Conflict on a standalone host, and NotFound without a certificate.
+    address: the address of this node's web service. Defaults to the address of its first link.
+    port:    the port of the web service. Defaults to the standard port.
+    Raises Denied if the user may not add nodes.
+    Raises Conflict if this host is standalone.
+    Raises NotFound if this node has no certificate.
     """
     _check_may_invite(client)
     config = load_active_config(client, client.connect().node_id)
@@ -65,9 +68,10 @@ def describe_connection(client: Client, address: str | None = None, port: int | 
 
 
 def create_token(client: Client, ttl: float | None = None, *, dry_run: bool) -> Invitation:
-    """Create a token that admits one host. ttl: its lifetime in seconds.
+    """Create a token that allows one host to join the cluster.
 
-    Raises UsageError if the lifetime is too long, and the errors of `describe_connection`.
+    ttl: the token's lifetime in seconds.
+    Raises UsageError if the lifetime is too long. May also raise the same errors as `describe_connection`.
     """
     ttl = ttl or tokens.DEFAULT_TTL
     if ttl > tokens.MAX_TTL:
@@ -83,9 +87,11 @@ def create_token(client: Client, ttl: float | None = None, *, dry_run: bool) -> 
 
 
 def set_password(client: Client, get_password: Callable[[Collection[str]], str], *, dry_run: bool) -> PasswordChange:
-    """Set the password for adding nodes. Raises Denied, and UsageError if the password is empty.
+    """Set the password for adding nodes.
 
-    get_password: returns the password. It receives the cluster and node names, which would make a password weak.
+    get_password: returns the new password. It is passed the cluster and node names, so that it can reject passwords
+                  based on them.
+    Raises Denied if the user lacks permission. Raises UsageError if the password is empty.
     """
     client.connect().check_change({})
     if dry_run:

@@ -1,13 +1,16 @@
 """Joins this host to a cluster, and rolls everything back if a step fails.
 
 All checks run before anything is changed. Then the cluster adds this host to its nodelist, without a vote, and this
-host starts a new daemon. The host's old files are kept in a separate folder (undo/file_swap.py). Once the new node is a
-member and has all files, it requests its vote. All nodes agree on that change, which completes the join on both sides.
+host starts a new daemon. The host's old files are kept in a separate directory (undo/file_swap.py). Once the new node
+is a member and has all files, it requests its vote. The join is complete when all nodes have agreed to grant the vote.
+From then on, the daemons carry out any remaining steps.
 
-If the join is interrupted before that, both sides return to their previous state. This process rolls back its own
-changes. If it is killed, a guardian process rolls them back (undo/guard.py). If the guardian fails too, this host's
-daemon (undo/unfinished_join.py) and the cluster's lowest-numbered member (server/admission/admission.py) roll back
-the join within a minute. Once this host has its vote, the daemons complete any remaining steps.
+If the join is interrupted earlier, both the host and the cluster return to their previous state:
+
+- Normally, this process rolls back its own changes.
+- If this process is killed, a guardian process rolls them back (undo/guard.py).
+- If the guardian fails too, the join is still rolled back within a minute. That is done by this host's daemon
+  (undo/unfinished_join.py) and by the member with the lowest node id (server/admission/admission.py).
 """
 
 from __future__ import annotations
@@ -80,11 +83,11 @@ class JoinRequest:
 
 @dataclass(frozen=True, slots=True)
 class JoinPlan:
-    """The result of all checks before a join.
+    """The result of the checks that precede a join.
 
     addresses: link -> this host's address.
     ports:     link -> the cluster's UDP port.
-    problems:  objections to the join that the user has not overridden.
+    problems:  the problems that prevent the join, excluding those that the user has overridden.
     """
 
     cluster: str
@@ -103,7 +106,10 @@ class JoinAttempt:
     def __init__(
         self, paths: NodePaths, swap: FileSwap, remote: HttpsClient, request: JoinRequest, report: ReportStep
     ) -> None:
-        """Prepare the attempt. swap: manages this host's files; this process must hold its lock."""
+        """Prepare an attempt to join.
+
+        swap: saves and restores the files that the join replaces. This process must already hold the swap's lock.
+        """
         self._paths = paths
         self._remote = remote
         self._request = request
@@ -127,8 +133,10 @@ class JoinAttempt:
         return str(reply["cluster"])
 
     def _contact(self) -> tuple[float, dict[str, Any]]:
-        """Return the time at which the request was sent, and the reply. Retry, because a new cluster may take a few
-        seconds to start."""
+        """Request the member's join information. Return the time at which the request was sent, and the reply.
+
+        Failed requests are retried, because a new cluster may take a few seconds to start.
+        """
         deadline = Deadline(_CONTACT_TIMEOUT)
         while True:
             before = time.time()
@@ -339,13 +347,14 @@ class JoinAttempt:
                 raise Failed(text, "run clusterctl link check on a member")
 
     def _roll_back(self, was_running: bool, stopped: bool) -> bool:
-        """Roll back the join on both sides. Return True if this host already has its vote and therefore stays a member.
+        """Roll back the join, both on this host and in the cluster.
 
-        If this host cannot reach the cluster, the members remove it automatically.
+        Return True if this host already has its vote. It then stays a member, and nothing is rolled back. If this host
+        cannot reach the cluster, the members remove it automatically.
 
         was_running: True if a daemon was running on this host before the join.
         stopped:     True if that daemon has been stopped, or may have been.
-        Raises Failed if it is still unknown whether this host has its vote.
+        Raises Failed if it cannot be determined whether this host has its vote.
         """
         if not self._swap.pending and create.cluster_config(self._paths) is not None:
             return True  # interrupted right after the join was complete
@@ -370,7 +379,10 @@ class JoinAttempt:
                 service.start(self._paths)
 
     def _cancel_admission(self) -> bool | None:
-        """Ask the cluster to remove this host. Return True if the host stays a member, or None if this is unknown."""
+        """Ask the cluster to cancel this host's admission, and return whether the host is a member afterwards.
+
+        Return None if the outcome is unknown.
+        """
         deadline = Deadline(_ROLLBACK_TIMEOUT)
         while True:
             try:
@@ -398,8 +410,10 @@ def is_member(cluster: ClusterConfig, address: str, client: Client) -> bool:
 
 
 def find_address_near(others: list[str]) -> str | None:
-    """Return this host's address in the same network as any of `others`. Return None unless there is exactly one such
-    address."""
+    """Return this host's address on the same network as any of the addresses in `others`.
+
+    Return None unless this host has exactly one such address.
+    """
     ips = {ip for ip in map(parse_ip, others) if ip}
     found = {
         one.ip

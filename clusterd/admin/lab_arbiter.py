@@ -1,4 +1,4 @@
-"""Sets up the arbiter of a lab, with the steps of `arbiter setup`."""
+"""Sets up a lab's arbiter, using the same steps as `arbiter setup`."""
 
 from __future__ import annotations
 

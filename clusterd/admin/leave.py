@@ -59,9 +59,9 @@ _REMOVAL_TIMEOUT = 10.0
 class LeaveProgress:
     """The stored progress of `leave` on this host.
 
-    cluster: name of the cluster that this host is leaving.
-    node:    public half of this host's node key, as hex digits.
-    agreed:  True once the other nodes have agreed, or if their agreement is not required.
+    cluster: the name of the cluster that this host is leaving.
+    node:    this node's public key, as hex digits.
+    agreed:  True once the other nodes have agreed to the removal, or if their agreement is not required.
     """
 
     paths: NodePaths
@@ -71,9 +71,9 @@ class LeaveProgress:
 
     @classmethod
     def load(cls, paths: NodePaths, found: ClusterConfig) -> LeaveProgress | None:
-        """Return the progress of an interrupted `leave`, or None. Raises OSError.
+        """Return the stored progress of an interrupted `leave`, or None. Raises OSError.
 
-        found: the current configuration. The progress of leaving a different cluster is ignored.
+        found: this host's current configuration. Stored progress that belongs to a different cluster is ignored.
         """
         with paths.owner_rights():
             path = paths.state / _LEAVING
@@ -130,12 +130,14 @@ class Departure(NamedTuple):
 def leave_cluster(
     paths: NodePaths, *, alone: bool, force: bool, confirm: Callable[[str], None], dry_run: bool, report: Report
 ) -> Departure:
-    """Make this host standalone. It keeps its files, but its cluster keys are deleted.
+    """Remove this host from its cluster and make it standalone. It keeps its files, but its cluster keys are deleted.
 
     alone:   leave without involving the other nodes, which must remove this node later.
     force:   leave even if guests are configured on this node.
-    confirm: receives a question after all checks, and raises a ClientError unless the answer is yes.
-    Raises Denied, NoDaemon, Conflict if this node has guests, and NoQuorum if the other nodes cannot agree.
+    confirm: called with a question after all checks. It must raise a ClientError unless the answer is yes.
+    Raises Conflict if this node has guests.
+    Raises NoQuorum if the other nodes cannot agree to the removal.
+    May also raise Denied or NoDaemon.
     """
     paths.check_permission()
     if paths.state.is_dir():
@@ -159,7 +161,10 @@ def leave_cluster(
 
 
 def _describe_standalone(paths: NodePaths, dry_run: bool) -> Left:
-    """Return the result for a host that is not in a cluster. Raises Conflict if its daemon uses other files."""
+    """Return the result of `leave` for a host that is not in a cluster.
+
+    Raises Conflict if a daemon is running although the configuration file does not exist.
+    """
     standalone = create.standalone_config(paths)
     if standalone is None and service.running_pid(paths) is not None:
         text = f"{paths.config} does not exist, but a daemon is running"
@@ -169,10 +174,10 @@ def _describe_standalone(paths: NodePaths, dry_run: bool) -> Left:
 
 
 def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone: bool, report: Report) -> None:
-    """Check that this node can leave now, and warn about the clients that will need the new certificate authority.
+    """Check that this node can leave now. Warn about clients that will need the cluster's new CA afterwards.
 
-    alone: leave without the other nodes' consent, or continue an interrupted leave to which they may have agreed. Then
-           neither a daemon nor quorum is required.
+    alone: if True, neither a running daemon nor quorum is required. This applies when leaving without the other nodes'
+           consent, and when resuming an interrupted leave that they may already have approved.
     """
     name = config.name_of(config.me)
     try:
@@ -195,9 +200,9 @@ def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone
 
 
 def _check_guests(client: Client, name: str, force: bool, alone: bool) -> None:
-    """Raise Conflict if this node has guests. A node that leaves alone skips the check if its tree is unreadable.
+    """Raise Conflict if this node has guests. If `alone` is True, skip the check when the tree is unreadable.
 
-    That happens without quorum, because the node cannot know whether its last writes have been committed.
+    The tree can be unreadable without quorum, because the node cannot know whether its last writes were committed.
     """
     try:
         removal.check_guests(name, removal.find_leftovers(client, name), force)
@@ -245,9 +250,9 @@ def finish_leaving(paths: NodePaths, report: Report) -> None:
 
 
 def _agree(leaving: LeaveProgress, name: str, again: bool, report: Report) -> None:
-    """Ask the other nodes to remove this one, unless they have already done so.
+    """Ask the other nodes to remove this node, unless they have already done so.
 
-    again: True if an earlier call may have succeeded.
+    again: True if this is a retry, and the earlier request may have succeeded.
     """
     paths = leaving.paths
     try:
@@ -318,9 +323,10 @@ def _wait_until_removed(client: Client) -> None:
 
 
 def _forget_secrets(client: Client) -> None:
-    """Delete the former cluster's passwords and tokens, because that cluster's users know them.
+    """Delete the former cluster's passwords and tokens from this host, because that cluster's users know them.
 
-    Also delete its key for the arbiter. Otherwise, a new cluster with the same name could replace that key.
+    The key with which that cluster authenticates to its arbiter is deleted too. Otherwise, a new cluster of the same
+    name could use the key to replace the former cluster's key on the arbiter.
     """
     secrets = JOIN_PASSWORD, JOIN_TOKENS, WEB_FOLDER, DEVICE_CREDENTIALS
     for path in (*secrets, OLD_JOIN_FAILURES, JOINING_FOLDER, LEAVING_FOLDER):
@@ -331,7 +337,8 @@ def _forget_secrets(client: Client) -> None:
 def _stand_alone(paths: NodePaths, node: int) -> None:
     """Create new keys, and a nodelist that contains only this host.
 
-    The configuration is written last. After an interruption, the next call still finds a cluster to leave.
+    The configuration is written last. If this step is interrupted, the host therefore still appears to be in the
+    cluster, and `leave` can be run again.
     """
     paths.write(paths.authkey, os.urandom(authkey.NEW_KEY))
     identity = os.urandom(authkey.IDENTITY)

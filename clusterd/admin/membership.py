@@ -1,4 +1,4 @@
-"""Checks whether this host is already a cluster member with the options given to `create` or `join`."""
+"""Checks whether this host is already a cluster member, and matches the options given to `create` or `join`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from clusterd.text import plural
 
 
 class NodeOptions(NamedTuple):
-    """An administrator's choices for a new node. Missing links and None stand for the defaults.
+    """An administrator's choices for a new node. Omitted links and values of None use the defaults.
 
     links: link -> this host's address.
     """
@@ -54,9 +54,9 @@ def check_not_removed(client: Client, config: ClusterConfig) -> None:
 
 
 def describe_member(config: ClusterConfig, options: NodeOptions, dry_run: bool) -> Membership:
-    """Return the result for a host that is already in the cluster.
+    """Return the result of `create` or `join` for a host that is already in the cluster.
 
-    Raises Conflict if the options ask for a different address, node id or number of votes.
+    Raises Conflict if the options specify a different address, node id or number of votes.
     """
     _check_options(config, options)
     me = config.transport.nodes[config.me]

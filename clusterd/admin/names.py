@@ -77,7 +77,10 @@ def given_links(values: dict[str, LinkAddress | None]) -> dict[int, LinkAddress]
 
 
 def config_key(text: str) -> str:
-    """Return a key of corosync.conf that may be set, such as `totem.token`. Raises ValueError."""
+    """Validate the name of a corosync.conf key, such as `totem.token`, and return it unchanged.
+
+    Raises ValueError if the name is malformed, or if users may not set the key.
+    """
     if not re.fullmatch(r"[a-z_]+\.[a-z_0-9]+", text):
         raise ValueError("expected SECTION.KEY, such as totem.token")
     if text == "totem.config_version":

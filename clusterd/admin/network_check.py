@@ -1,7 +1,7 @@
 """Measures whether the network is suitable for a cluster, or lets another host measure it.
 
 Measurements use the cluster's UDP ports. If a daemon is running on this host, it owns these ports and takes the
-measurements. Otherwise, this process does, and the workflows receive None instead of a client.
+measurements. Otherwise, the caller passes None as `client`, and this process takes the measurements itself.
 """
 
 from __future__ import annotations
@@ -32,9 +32,10 @@ _ALL_PORTS = {link: FIRST_PORT + link for link in range(MAX_LINKS)}
 class Listening(NamedTuple):
     """The addresses and ports on which this host listens for another host's test packets.
 
-    addresses: the addresses that the other host should measure, link 0 first.
+    addresses: the addresses to which the other host should send, starting with link 0.
     ports:     a description of the ports, such as `UDP port 5405`.
-    choices:   all addresses of this host with their interfaces, as alternatives; empty if the user named the addresses.
+    choices:   all addresses of this host and their interfaces, offered to the user as alternatives. Empty if the user
+               specified the addresses.
     """
 
     addresses: list[str]
@@ -62,7 +63,11 @@ class NetworkVerdict(TypedDict):
 
 
 def measure_members(client: Client, seconds: float) -> NetworkVerdict:
-    """Measure the paths from this node to all others, for `seconds` each. Raises Failed if there are no others."""
+    """Measure the network paths from this node to all other nodes.
+
+    seconds: how long to measure each path.
+    Raises Failed if there are no other nodes.
+    """
     try:
         if removed := client.status()["cluster"].get("removed"):
             text = f"{removed['by']} removed this node from the cluster, so the other nodes do not respond"
@@ -80,9 +85,11 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
 
 
 def measure_host(client: Client | None, addresses: Sequence[str], code: str, seconds: float) -> NetworkVerdict:
-    """Measure the paths to a host that listens with this code, for `seconds` each. Raises UsageError and Failed.
+    """Measure the network paths to a host that is running `listen`. Raises UsageError or Failed.
 
     addresses: that host's address on each link, with an optional port.
+    code:      the one-time code that the host is listening with.
+    seconds:   how long to measure each path.
     """
     secret, seconds = one_time_code.code_secret(code), _check_duration(seconds)
     if client is None:
@@ -105,13 +112,14 @@ def listen(
     addresses: Sequence[str] = (),
     ports: dict[int, int] | None = None,
 ) -> ProbesHeard:
-    """Answer test packets from a host that knows `code`, and return what was received.
+    """Answer the test packets of another host, and return a summary of the packets received.
 
-    addresses: this host's addresses, if they differ from the default.
+    code:      the one-time code that the other host must use.
+    addresses: this host's addresses, if they differ from the defaults.
     ports:     the UDP port of each link, if they differ from the defaults.
 
-    Raises Failed if nothing arrives within `seconds`. Raises UsageError for invalid arguments, such as `addresses` or
-    `ports` while a daemon is running.
+    Raises Failed if nothing arrives within `seconds`.
+    Raises UsageError if an argument is invalid. `addresses` and `ports` are invalid while a daemon is running.
     """
     secret = one_time_code.code_secret(code)
     if client is None:
@@ -149,7 +157,7 @@ def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str]) -> Netw
 
 
 def describe_network(rows: list[ProbeRow], problems: list[findings.LinkProblem]) -> NetworkVerdict:
-    """Return the answer of `link check --json`. Its findings include the links that have no problem."""
+    """Return the output of `link check --json`. Links without problems are also listed in its `findings`."""
     listed: list[Finding] = []
     for link, paths in (*findings.group_by_link(rows).items(), (None, [])):
         found = [one for one in problems if one["link"] == link]
@@ -171,10 +179,12 @@ def _check_duration(seconds: float) -> float:
 
 
 def _parse_target(text: str, index: int, known: dict[int, int]) -> ProbeTarget:
-    """Parse an address of the other host.
+    """Parse an address of the host to be measured, and determine which link it belongs to.
 
-    index: the argument's position, which selects the link unless the address has another link's port.
-    known: link -> UDP port, the same on both hosts.
+    If the address includes the port of a known link, that link is used. Otherwise, `index` selects the link.
+
+    index: the address's position on the command line.
+    known: link -> UDP port. Both hosts use the same ports.
     """
     name, port = _split(text)
     links = list(known)

@@ -1,4 +1,4 @@
-"""Makes this host the first node of a new cluster. It runs the checks and prompts, then the steps in create.py."""
+"""Makes this host the first node of a new cluster: runs the checks, prompts the user, then calls create.py."""
 
 from __future__ import annotations
 
@@ -46,11 +46,13 @@ def create_cluster(
     dry_run: bool,
     report: Report,
 ) -> Creation:
-    """Create a cluster on this host, or complete an interrupted creation. The result's `exists` marks the latter.
+    """Create a cluster on this host, or finish creating it if an earlier attempt was interrupted.
 
-    choose_address: called if no link is given and the address of link 0 is not obvious.
+    The result's field `exists` is True if the cluster already existed.
 
-    Raises UsageError, Denied, Failed and OSError, and Conflict if this host is in another cluster.
+    choose_address: called to select the address of link 0 if no link is given and there is no obvious choice.
+
+    Raises Conflict if this host is in another cluster. May also raise UsageError, Denied, Failed or OSError.
     """
     options.check()
     paths.check_permission()
@@ -110,7 +112,7 @@ def _complete(
     dry_run: bool,
     recorder: Recorder,
 ) -> Creation:
-    """Complete an interrupted creation, and report the steps that were missing, if any."""
+    """Finish creating a cluster after an interruption, and report the steps that were still missing, if any."""
     result = cast("Creation", describe_member(present, options, dry_run))
     node, cluster = present.name_of(present.me), present.cluster_name
     if len(present.transport.nodes) > 1:  # other hosts have joined, so nothing is missing

@@ -1,4 +1,4 @@
-"""Adds this host to an existing cluster. It runs the checks and prompts, then the steps in join.py."""
+"""Adds this host to an existing cluster: runs the checks, prompts the user, then calls join.py."""
 
 from __future__ import annotations
 
@@ -44,10 +44,14 @@ def join_cluster(
     dry_run: bool,
     report: Report,
 ) -> Membership:
-    """Join the cluster of a member. If this host is already in it, the result's `changed` is empty.
+    """Join the cluster that `member` belongs to.
 
-    force: join despite local guests, clock differences and a bad network.
-    Raises Conflict if this host is in another cluster, Failed with all objections, and the errors of JoinAttempt.
+    If this host is already in that cluster, the result's field `changed` is empty.
+
+    force: join despite local guests, clock differences or a poor network.
+    Raises Conflict if this host is in another cluster.
+    Raises Failed if the checks find problems. The error lists all of them.
+    Errors from JoinAttempt are passed on.
     """
     options.check()
     paths.check_permission()
@@ -96,7 +100,10 @@ def join_cluster(
 
 
 def _choose_trust(member: JoinInfo, secret: str, questions: JoinQuestions) -> https_client.Trust:
-    """Return a function that checks the member's certificate by a known fingerprint, by the token, or by asking."""
+    """Return a function that verifies the member's certificate.
+
+    It uses the given fingerprint if there is one, otherwise the one in the join token. With neither, it asks the user.
+    """
     if member.fingerprint:
         return https_client.trust_fingerprint(member.fingerprint)
     if tokens.is_token(secret):
@@ -105,7 +112,7 @@ def _choose_trust(member: JoinInfo, secret: str, questions: JoinQuestions) -> ht
 
 
 def _report_plan(name: str, plan: join.JoinPlan, old_guests: tuple[str, ...], report: Report) -> None:
-    """Report the outcome of the cluster's checks. Raises Failed if it has objections."""
+    """Report the outcome of the checks that precede a join. Raises Failed if they found problems."""
     for warning in plan.warnings:
         report.warn(warning)
     if plan.problems:
@@ -135,10 +142,10 @@ def _report_network(rows: list[ProbeRow], problems: list[LinkProblem], force: bo
 def _check_membership(
     paths: NodePaths, config: ClusterConfig, member: JoinInfo, options: NodeOptions, dry_run: bool
 ) -> Membership:
-    """Return the result for a host that is already in the member's cluster.
+    """Return the result of `join_cluster` for a host that is already in the member's cluster.
 
-    Raises Conflict if the host is in another cluster, was removed from this one, or differs from the options. Raises
-    NoDaemon if that cannot be checked.
+    Raises Conflict if the host is in another cluster, was removed from this one, or does not match `options`.
+    Raises NoDaemon if the daemon is not available for this check.
     """
     with Client(paths.socket, name="clusterctl") as client:
         if not join.is_member(config, member.address, client):

@@ -11,7 +11,10 @@ if TYPE_CHECKING:
 
 
 def find_node(client: Client, wanted: str) -> Node:
-    """Return the node with this name, id or address. Raises NotFound, or UsageError if several nodes match."""
+    """Return the node with this name, id or address.
+
+    Raises NotFound if no node matches. Raises UsageError if several nodes match.
+    """
     nodes = client.nodes()["nodes"]
     found = [node for node in nodes if wanted in (node["name"], str(node["id"]), *node["addresses"])]
     if not found:

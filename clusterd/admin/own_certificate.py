@@ -26,7 +26,11 @@ _UNCHANGED = "nothing was changed"
 
 
 class Description(TypedDict):
-    """A certificate. names: its host names and IP addresses. start, end: Unix times."""
+    """The main properties of a certificate.
+
+    names:      the host names and IP addresses that the certificate is valid for.
+    start, end: the validity period, as Unix times.
+    """
 
     names: list[str]
     issuer: str
@@ -55,10 +59,11 @@ class CertificateChange(Changes):
 
 
 def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, *, dry_run: bool) -> CertificateChange:
-    """Install a custom certificate for a node. Raises UsageError, Denied and NotFound.
+    """Install a custom certificate for a node. Raises UsageError, Denied or NotFound.
 
-    node:       the node's name, id or address; None for the client's own node.
-    chain, key: the certificate followed by its intermediate certificates, and its private key, in PEM format.
+    node:  the node's name, id or address. None selects the node that the client is connected to.
+    chain: the certificate followed by its intermediate certificates, in PEM format.
+    key:   the certificate's private key, in PEM format.
     """
     now = dt.datetime.now(dt.UTC)
     pair = parse_pair(chain, key, now)
@@ -71,7 +76,10 @@ def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, 
 
 
 def remove_certificate(client: Client, node: str | None, *, dry_run: bool) -> CertificateChange:
-    """Remove a node's custom certificate, so that it serves only the cluster's. node: see `set_certificate`."""
+    """Remove a node's custom certificate, leaving only the certificate issued by the cluster.
+
+    node: the node's name, id or address. None selects the node that the client is connected to.
+    """
     name = _node_to_change(client, node)
     done = f"the own certificate of {name} {'would be' if dry_run else 'was'} removed"
     return {"node": name, "changed": [done] if remove(client, name, dry_run) else [], "dry_run": dry_run}
@@ -91,9 +99,10 @@ def _node_to_change(client: Client, node: str | None) -> str:
 
 
 def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:
-    """Extract the certificates from `chain` and the private key from `key`, dropping any other content.
+    """Extract the certificates from `chain` and the private key from `key`.
 
-    Every viewer may read the stored chain. Raises UsageError unless the web service can use the pair now.
+    All other content is dropped, because even users with the role `viewer` can read the stored chain.
+    Raises UsageError unless the web service can use the certificate and key now.
     """
     try:
         found = x509.load_pem_x509_certificates(chain)
@@ -129,7 +138,7 @@ def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:
 
 
 def _check_chain(chain: list[x509.Certificate]) -> None:
-    """Raise UsageError unless each certificate is followed by the one that has signed it."""
+    """Raise UsageError unless each certificate in the chain was signed by the next one."""
     for signed, signer in pairwise(chain):
         try:
             signed.verify_directly_issued_by(signer)
@@ -160,7 +169,10 @@ def find_warnings(pair: CertificatePair, node: str, now: dt.datetime) -> list[st
 
 
 def install(client: Client, node: str, pair: CertificatePair, dry_run: bool = False) -> bool:
-    """Store the certificate and key in one transaction. Return False if they are unchanged. Raises write errors."""
+    """Store a node's custom certificate and key in one transaction. Return False if both are already stored.
+
+    Raises the same errors as any write to the tree.
+    """
     wanted = {own_certificate_path(node): pair.certificate, own_key_path(node): pair.key}
     if _read(client, *wanted) == wanted:
         return False
@@ -171,7 +183,10 @@ def install(client: Client, node: str, pair: CertificatePair, dry_run: bool = Fa
 
 
 def remove(client: Client, node: str, dry_run: bool = False) -> bool:
-    """Remove the custom certificate and key in one transaction. Return False if neither exists. Raises write errors."""
+    """Remove a node's custom certificate and key in one transaction. Return False if neither exists.
+
+    Raises the same errors as any write to the tree.
+    """
     present = _read(client, own_certificate_path(node), own_key_path(node))
     if present and not dry_run:
         client.transaction([{"op": "rm", "path": path} for path in present])

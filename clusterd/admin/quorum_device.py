@@ -1,10 +1,10 @@
-"""Sets up, moves and removes the arbiter of a running cluster, and replaces the cluster's key for the arbiter.
+"""Sets up, moves and removes the arbiter of a running cluster, and replaces the key that the cluster uses with it.
 
-The key is stored in the tree, and the arbiter's address in corosync.conf. The quorum device gets its votes last, after
-the arbiter has voted for every node. It has no votes while the arbiter or the nodes' votes are being changed.
+The key is stored in the tree, and the arbiter's address in corosync.conf. The quorum device is assigned its votes last,
+after the arbiter has voted for every node. It has no votes while the arbiter is being replaced or node votes change.
 
-A key obtained with a token is provisional until the end of the setup (clusterd/qnetd/enrollment.py). Confirming the key
-is the only step that cannot be undone, so it follows the last check.
+A key obtained with a token is provisional until the setup confirms it (clusterd/qnetd/enrollment.py). This confirmation
+is the only step that cannot be undone, so it comes after all checks.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ _STORED = "the arbiter has stored the cluster's key"
 
 @dataclass(frozen=True, slots=True)
 class Arbiter:
-    """The arbiter to set up. algorithm, tie_breaker: as in corosync.conf; None keeps the current or default value."""
+    """The address and settings of an arbiter to set up.
+
+    algorithm, tie_breaker: the corosync.conf keys of the same names. None keeps the current value, or the default.
+    """
 
     host: str
     port: int = DEFAULT_PORT
@@ -59,7 +62,7 @@ class Arbiter:
 
     @property
     def keys(self) -> dict[str, str | None]:
-        """The keys below quorum.device.net. A key with its default value is omitted."""
+        """The corosync.conf keys for the section quorum.device.net. Keys that have their default value are omitted."""
         given = {"algorithm": self.algorithm, "tie_breaker": self.tie_breaker}
         port = str(self.port) if self.port != DEFAULT_PORT else None
         return {"host": self.host, "port": port, **{key: value for key, value in given.items() if value is not None}}
@@ -80,7 +83,10 @@ def is_unconfirmed(client: Client, arbiter: Arbiter, config: ClusterConfig) -> b
 
 
 def check_nodes(client: Client, status: Status) -> None:
-    """Check that all nodes are online and support an arbiter. Raises NoQuorum and Conflict."""
+    """Check that all nodes are online, and run a version that supports arbiters.
+
+    Raises NoQuorum if this node is not quorate. Raises Conflict if the check fails, or if this host is standalone.
+    """
     if status["cluster"].get("standalone"):
         raise Conflict("this host is not in a cluster", "run clusterctl create NAME first")
     if not status["quorum"]["quorate"]:
@@ -102,7 +108,7 @@ def _level(client: Client, name: str) -> int:
 
 
 def check_options(client: Client, status: Status, arbiter: Arbiter) -> None:
-    """Check the address, and that a new arbiter fits the nodes and the other quorum options.
+    """Check that the arbiter's address is valid, and that its settings are compatible with the nodes and quorum.
 
     Raises UsageError and ConfigRefused.
     """
@@ -118,9 +124,10 @@ def check_options(client: Client, status: Status, arbiter: Arbiter) -> None:
 
 
 def check_reachable(client: Client, arbiter: Arbiter) -> float:
-    """Check that every node can connect to the arbiter, and return the longest round trip in seconds.
+    """Check that every node can connect to the arbiter, and return the longest round-trip time in seconds.
 
-    Raises Failed with the reason of each node that cannot, and UsageError if the arbiter runs on a node.
+    Raises Failed if any node cannot connect. The message includes each such node's error.
+    Raises UsageError if the arbiter runs on a cluster node.
     """
     rows = client.qdevice_check(arbiter.host, arbiter.port)["nodes"]
     failed: dict[str, list[str]] = {}
@@ -161,9 +168,11 @@ def is_far(round_trip: float) -> bool:
 
 
 def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
-    """Return True if the arbiter accepts the cluster's key, so that no token is needed.
+    """Return True if the arbiter accepts the cluster's existing key, so that no token is needed.
 
-    A key made for other nodes is not tried: version 0.3.0 left the original cluster's key in restored clusters.
+    A key that was issued for a different set of nodes is not tried. It may belong to another cluster, because version
+    0.3.0 left the original cluster's key in a cluster restored from a backup.
+
     Raises Failed if the arbiter cannot be reached.
     """
     while True:
@@ -182,18 +191,27 @@ def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bo
 
 
 def check_token(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> bool:
-    """Check the token without using it up, raising the errors of `enroll`. Return False if the arbiter cannot check."""
+    """Have the arbiter validate a token without consuming it. Return False if the arbiter does not support this.
+
+    Raises the same errors as `enroll`.
+    """
     return arbiter_enrollment.check_token(arbiter.host, arbiter.port, config.cluster_name, token, _former(client))
 
 
 def enroll(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> DeviceCredentials:
-    """Return provisional credentials for `set_up`. Raises UsageError, Denied and Failed."""
+    """Exchange a token for provisional arbiter credentials, to be passed to `set_up`.
+
+    Raises UsageError, Denied or Failed.
+    """
     name, nodes = config.cluster_name, node_keys(config)
     return arbiter_enrollment.enroll(arbiter.host, arbiter.port, name, token, nodes, _former(client))
 
 
 def _former(client: Client) -> bytes:
-    """Return the cluster's previous arbiter certificate, which may come from a restored backup, or b"" if none."""
+    """Return the certificate that the cluster previously used with its arbiter, or b"" if there is none.
+
+    The certificate may come from a restored backup.
+    """
     if files := client.files([FORMER_PATH])["files"]:
         return files[0]["data"][:_MAX_CERTIFICATE]
     present, _ = read_credentials(client)
@@ -265,7 +283,7 @@ def _confirm(arbiter: Arbiter, cluster: str, credentials: DeviceCredentials) -> 
 def remove(client: Client, report: ReportStep) -> None:
     """Remove the quorum device from the configuration.
 
-    The credentials stay, because with them the same arbiter can be set up again without a token.
+    The credentials are kept, so that the same arbiter can be set up again without a token.
     """
     change_device_votes(client, lambda _: 0)
     change_config(client, device_section.remove_device)
@@ -317,10 +335,13 @@ def _rollback(
     arbiter: Arbiter,
     warn: ReportStep,
 ) -> Iterator[Callable[[], None]]:
-    """Restore the previous arbiter and its credentials if the block fails, is interrupted or is killed.
+    """Restore the previous arbiter and its credentials if the `with` block fails or this process is killed.
 
-    Yield a function that confirms the new key. Once it is called, only a failed confirmation causes a rollback, and
-    Ctrl-C is ignored. After a kill, the guardian process confirms again, because the arbiter may have stored the key.
+    Yield a function that confirms the new key with the arbiter. Once that function has been called:
+
+    - Ctrl-C is ignored, and only a failed confirmation causes a rollback.
+    - If this process is killed, a cleanup process retries the confirmation, because the arbiter may already have stored
+      the key.
     """
     cluster, confirming = client.connect().cluster, mmap.mmap(-1, 1)  # this memory is shared with the guardian
 
@@ -362,10 +383,12 @@ def _rollback(
 def _restore(
     client: Client, before: ConfigDraft, had: DeviceCredentials | None, new: DeviceCredentials | None, warn: ReportStep
 ) -> None:
-    """Undo `set_up`. Raises ClientError.
+    """Undo `set_up` by restoring the previous arbiter settings. Raises ClientError.
 
-    A new key that is not provisional is kept, because its token is used up, unless it replaced another arbiter's key.
-    If the tree holds neither the old nor the new key, another command has set up an arbiter, so nothing is undone.
+    The new key is discarded if it is provisional, or if it replaced the key for a different arbiter. Otherwise it is
+    kept, because the token that was used to obtain it cannot be used again.
+
+    If the tree holds neither the old nor the new key, nothing is undone, because another command has set up an arbiter.
     """
     present, revision = read_credentials(client)
     if new is not None and present not in (had, new):

@@ -1,4 +1,4 @@
-"""Explains which nodes can fail, one or two at a time, as predicted by quorum/what_if.py."""
+"""Explains which failures of one or two nodes the cluster would survive, as predicted by quorum/what_if.py."""
 
 from __future__ import annotations
 
@@ -55,7 +55,10 @@ def explain_quorum(client: Client) -> QuorumReport:
 
 
 class QuorumReport:
-    """Reports how node failures affect quorum, as JSON data and as text. status: one node's answer to `status`."""
+    """Reports how node failures would affect quorum, as JSON data and as text.
+
+    status: one node's reply to the `status` request.
+    """
 
     def __init__(self, status: Status, options: QuorumOptions) -> None:
         self.status, self.verdict, self.options = status, status["quorum"], options
@@ -106,14 +109,14 @@ class QuorumReport:
 
     @property
     def _needs_only_arbiter(self) -> bool:
-        """True if the members would be quorate with the vote of an arbiter that they cannot reach."""
+        """True if the arbiter is unreachable, and its vote would make the current members quorate."""
         device = self.status.get("qdevice")
         if device is None or device["state"] == "connected" or not self.options.device_address:
             return False
         return self.outlook.after_membership(self.outlook.members, device=True).quorate
 
     def survives(self, lost: Sequence[int]) -> bool:
-        """Return True if the remaining nodes go on after the loss of these nodes. ARBITER may be one of them."""
+        """Return True if the cluster keeps working after losing these nodes. `lost` may include ARBITER."""
         if not set(self.outlook.members) - set(lost) or not self.after_loss(lost).quorate:
             return False
         if not self.obstacle:
@@ -191,7 +194,10 @@ class QuorumReport:
         return lines
 
     def rows(self) -> list[tuple[str, list[int]]]:
-        """Return (description, failed nodes) for each row. In large clusters, equivalent failures share a row."""
+        """Return the failure scenarios to display, each as (description, failed nodes).
+
+        In large clusters, equivalent scenarios are merged into one row.
+        """
         members = self.outlook.members
         if self.obstacle and len(members) > _MAX_LISTED:  # nodes with equal votes are not equivalent then
             return [(self.name(node), [node]) for node in members][:_MAX_ROWS]
@@ -215,7 +221,7 @@ class QuorumReport:
         return rows[:_MAX_ROWS]
 
     def _describe(self, kinds: dict[VoterKind, list[int]], one: VoterKind, other: VoterKind | None = None) -> str:
-        """Describe one or two members by their kinds, such as `any node`, `n1 and another` or `two with 3 votes`."""
+        """Return a label for one or two failed members, such as `any node`, `n1 and another` or `two with 3 votes`."""
         if len(kinds) == 1:
             return "any node" if other is None else "any two"
         if other == one:

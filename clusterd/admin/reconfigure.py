@@ -92,7 +92,10 @@ def set_link(
     dry_run: bool,
     report: ChangeReport,
 ) -> Reconfigured:
-    """Change a link's priority, port or addresses. addresses: pairs of a node and its new address."""
+    """Change a link's priority, port or addresses.
+
+    addresses: a (node, new address) pair for each address to change.
+    """
     found, keys = _resolve_addresses(client, addresses), _interface_keys(priority, port)
     if not found and not keys:
         raise UsageError("nothing to change: specify addresses, --priority or --port", "clusterctl link set --help")
@@ -110,14 +113,20 @@ def remove_link(client: Client, link: int, *, dry_run: bool, report: ChangeRepor
 def set_address(
     client: Client, node: str, address: str, link: int, *, dry_run: bool, report: ChangeReport
 ) -> Reconfigured:
-    """Change a node's address on a link. node: its name, id or present address."""
+    """Change a node's address on a link.
+
+    node: the node's name, id or current address.
+    """
     found, ip = find_node(client, node), _resolve(address)
     edit = partial(_edit_link, link=link, addresses={found["id"]: ip}, keys={})
     return apply_change(client, edit, dry_run, report, f"{found['name']} uses {ip} on link {link}")
 
 
 def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
-    """Change a node's votes, one at a time. Return the result of the last step, or in a dry run, of the first."""
+    """Change a node's number of votes, one vote at a time.
+
+    Return the result of the last step. A dry run returns the result of the first step.
+    """
     found = find_node(client, node)
     present, results = config_edit.configured_votes(client, found["id"]), list[Reconfigured]()
 
@@ -146,12 +155,12 @@ def set_key(client: Client, key: str, value: str | None, *, dry_run: bool, repor
 
 
 def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
-    """Replace the whole configuration. Its config_version is set automatically.
+    """Replace the whole configuration with `text`. The config_version is set automatically.
 
     seen: the configuration on which `text` is based.
 
-    Raises Conflict if `seen` is no longer active. Raises UsageError if the text renames a node, because the node's
-    files would not move.
+    Raises Conflict if `seen` is no longer the active configuration.
+    Raises UsageError if `text` renames a node, because the node's files would not be moved.
     """
     before, version = seen["text"].encode(), seen["config_version"]
     try:
@@ -169,12 +178,14 @@ def replace_text(client: Client, seen: ConfigText, text: str, *, dry_run: bool, 
 def apply_change(
     client: Client, edit: Edit, dry_run: bool, report: ChangeReport, done: str, already: str = "already set"
 ) -> Reconfigured:
-    """Report, check and apply one edit, and wait until all nodes have confirmed it.
+    """Report, check and apply one configuration edit, and wait until all nodes have confirmed it.
 
-    done:    describes the completed change.
-    already: describes the state if the edit changes nothing.
-    Raises UsageError if the change is invalid, Conflict if offline nodes could not reconnect after it, ConfigRefused
-    with all reasons if the nodes refuse it, and the errors of `config_edit.run_change`.
+    done:    the message to report once the change is complete.
+    already: the message to report if the edit changes nothing.
+    Raises UsageError if the change is invalid.
+    Raises Conflict if offline nodes would be unable to reconnect after the change.
+    Raises ConfigRefused, with all reasons, if the nodes refuse the change.
+    Errors from `config_edit.run_change` are passed on.
     """
     try:
         change = config_edit.prepare_change(client, edit)
@@ -217,7 +228,7 @@ def _review_and_run(
 
 @contextmanager
 def _waiting(report: ChangeReport) -> Iterator[None]:
-    """Show the wait for a confirmation. If it is interrupted, say what becomes of the change."""
+    """Show progress while waiting for the nodes to confirm a change. On Ctrl-C, add a note on how to roll it back."""
     try:
         with report.waiting():
             yield
@@ -235,7 +246,10 @@ def _report_done(result: Reconfigured, report: Report, done: str) -> Reconfigure
 
 
 def _report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done: str, already: str) -> Reconfigured:
-    """Return the result for a value that is already set. If the last change is unconfirmed, wait for its outcome."""
+    """Return the result for a setting that already has the requested value.
+
+    If the nodes have not yet confirmed the previous configuration change, wait for its outcome first.
+    """
     result = describe_unchanged(client, dry_run)
     if result["confirm_s"] is not None and not dry_run:
         return _report_done(config_edit.wait_for_confirmation(client, result, partial(_waiting, report)), report, done)
@@ -261,10 +275,10 @@ def describe_unchanged(client: Client, dry_run: bool) -> Reconfigured:
 
 
 def _describe_manual_move(client: Client, change: ConfigChange) -> str:
-    """Return instructions for changing node addresses without quorum, or "" if `change` alters no address.
+    """Return instructions for changing node addresses by hand, without quorum, or "" if `change` alters no address.
 
-    A node's new address may be the reason for the lost quorum. A manual edit works because the members accept a node's
-    packets from any address, and then adopt its newer configuration.
+    Quorum may have been lost precisely because a node's address changed. Editing that node's corosync.conf still works:
+    the members accept its packets from any address, and then adopt its newer configuration.
     """
     ids = change.find_moved_nodes()
     moved = [node["name"] for node in client.nodes()["nodes"] if node["id"] in ids]

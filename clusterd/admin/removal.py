@@ -1,4 +1,4 @@
-"""Removes a node from the cluster. Once all nodes have agreed on the new nodelist, its keys are invalid."""
+"""Removes a node from the cluster. The node's keys become invalid once all nodes have agreed on the new nodelist."""
 
 from __future__ import annotations
 
@@ -63,7 +63,10 @@ def find_leftovers(client: Client, name: str) -> Leftovers:
 
 
 def _find_entries(text: str, node: str) -> list[str]:
-    """Return the name of each section `KIND: NAME` that refers to a node; "" for a part without such a name."""
+    """Return the names of the sections in a job file that mention a node.
+
+    A section starts with a header `KIND: NAME`. For a section without such a header, the name is "".
+    """
     parts = [part for part in re.split(r"\n(?=\S)", text) if node in part.replace(",", " ").split()]
     return [found[1] if (found := re.match(r"\w+: *(\S+)", part)) else "" for part in parts]
 
@@ -78,12 +81,14 @@ def remove_node(
     dry_run: bool = False,
     report: Report | None = None,
 ) -> dict[str, Any]:
-    """Remove a node, and replace all keys that it knows. The result lists what remains, and what needs a review.
+    """Remove a node from the cluster, and replace all keys that it knows.
 
-    wanted:  the node's name, id or address. If there is no such node, the result's `changed` is empty.
+    The result lists the data that the node leaves behind, and the secrets and settings that need a review.
+
+    wanted:  the node's name, id or address. If there is no such node, the result's field `changed` is empty.
     force:   remove the node even if guests are configured on it.
-    confirm: receives a question after all checks, and raises a ClientError unless the answer is yes.
-    Raises Denied, UsageError, NoQuorum, Conflict, and the errors of `remove_from_nodelist`.
+    confirm: called with a question after all checks. It must raise a ClientError unless the answer is yes.
+    Raises Denied, UsageError, NoQuorum or Conflict. Errors from `remove_from_nodelist` are passed on.
     """
     client.connect().check_change({})
     recorder = Recorder(report)
@@ -116,9 +121,9 @@ def remove_node(
 
 
 def _describe_unknown(client: Client, wanted: str, dry_run: bool) -> dict[str, Any]:
-    """Return the result for a node that the cluster does not have.
+    """Return the result of `remove_node` for a node that is not in the cluster.
 
-    Raises Conflict if this host is not in a cluster, and NoQuorum if this node may not know all nodes.
+    Raises Conflict if this host is not in a cluster. Raises NoQuorum without quorum, because the nodelist may be stale.
     """
     status = client.status()
     if status["cluster"].get("standalone"):
@@ -172,7 +177,10 @@ def _replace_secrets(client: Client, name: str, report: Report) -> None:
 
 
 def check_guests(name: str, left: Leftovers, force: bool) -> None:
-    """Raise Conflict if the node has guests, whose files would be left without a node, unless `force` is True."""
+    """Raise Conflict if the node has guests, unless `force` is True.
+
+    Removing the node would leave the guests' configuration files without a node.
+    """
     if left.guests and not force:
         hint = "move them to other nodes first, or add --force to leave their files behind"
         raise Conflict(f"{name} has guests: {join_first(left.guests)}", hint)

@@ -34,10 +34,11 @@ def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeRep
 
 
 def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
-    """Change a node's name in the configuration, then move its files. A second call completes an interrupted one.
+    """Change a node's name in the configuration, then move its files. Calling it again resumes an interrupted rename.
 
     wanted: the node's name, id or address.
-    Raises Conflict if the new name belongs to another node or has files, and the errors of `apply_change`.
+    Raises Conflict if another node has the new name, or `nodes/NEW` contains files. Also raises the errors of
+    `apply_change`.
     """
     names = {node["name"]: node["id"] for node in client.nodes()["nodes"]}
     if new not in names:
@@ -81,10 +82,12 @@ def _change_name(client: Client, node: Node, new: str, dry_run: bool, report: Ch
 
 
 def _find_interrupted(client: Client, wanted: str, new: str, names: Collection[str]) -> str | None:
-    """Return the old name of a node that has been renamed, but whose files have not been moved yet.
+    """Return a node's old name if it has been renamed but its files have not been moved yet.
+
+    Return None if the rename is already complete.
 
     names: the current names of all nodes.
-    Return None if nothing is left to do. Raises Conflict if `new` is the name of another node.
+    Raises Conflict if `new` is the name of another node.
     """
     with contextlib.suppress(NotFound, ValueError):
         was, now = client.cat(RENAMING)["data"].decode().split()
@@ -107,7 +110,7 @@ def _check_no_files(client: Client, old: str, new: str) -> None:
 
 
 def _list_files(client: Client, node: str) -> list[str]:
-    """Return the files in a node's directory, except for its certificate, which is recreated."""
+    """Return the files in a node's directory, excluding its certificate and key, which are recreated."""
     own = (certificate_path(node), key_path(node))
     return [one["path"] for one in _list_entries(client, node) if one["type"] != "dir" and one["path"] not in own]
 

@@ -36,7 +36,7 @@ class Outcome(NamedTuple, Generic[_Result_co]):
 
 
 class Report(Protocol):
-    """Receives the steps and warnings of a workflow, each as one sentence for people."""
+    """Receives the steps and warnings of a workflow, each as one human-readable sentence."""
 
     def __call__(self, sentence: str) -> None:
         """Report a step that is complete."""
@@ -46,7 +46,7 @@ class Report(Protocol):
 
 
 class Recorder:
-    """Passes steps and warnings on to a report, if there is one, and keeps them for a workflow's result."""
+    """Records steps and warnings for a workflow's result, and forwards them to an optional Report."""
 
     def __init__(self, report: Report | None = None) -> None:
         self._report = report

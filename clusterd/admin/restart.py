@@ -1,7 +1,8 @@
 """Restarts this node's services once the other nodes can keep quorum without it.
 
-A lock lets only one node restart at a time. The lock is released when the daemon stops, before the node is back. The
-next node therefore also waits until enough other nodes have up-to-date stores to form a quorum.
+A lock ensures that only one node restarts at a time. However, the lock is released as soon as the daemon stops, before
+the node has rejoined. After taking the lock, a node therefore also waits until enough other nodes are up to date to
+form a quorum.
 """
 
 from __future__ import annotations
@@ -33,10 +34,11 @@ _NOT_WORTH_WAITING = ("votes", "no_writes", "level", "foreign_arbiter", "arbiter
 
 
 def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> DaemonChange:
-    """Wait until the cluster can spare this node, then restart its services.
+    """Wait until the cluster can keep quorum without this node, then restart the node's services.
 
-    timeout: seconds to wait, or None for no limit.
-    Raises Timeout, and Conflict if the node would be fenced or could not start again.
+    timeout: the maximum wait in seconds, or None for no limit.
+    Raises Timeout if the wait takes longer.
+    Raises Conflict if the node would be fenced, or would be unable to start again.
     """
     with ExitStack() as held:
         _check_dlm(client)
@@ -62,7 +64,7 @@ def _check_dlm(client: Client) -> None:
 
 
 def _check_disk(client: Client, paths: NodePaths) -> None:
-    """Raise Conflict if the daemon's disk is not writable. The daemon can keep running like that, but cannot start."""
+    """Raise Conflict if the daemon's disk is not writable, because the daemon could not start again after stopping."""
     text = "this node cannot write to its disk, so it could not join again"
     hint = "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`"
     if client.status()["store"]["state"] == "disk_error":
@@ -74,10 +76,12 @@ def _check_disk(client: Client, paths: NodePaths) -> None:
 
 
 def _wait_for_turn(client: Client, held: ExitStack, deadline: Deadline) -> None:
-    """Take the lock, and wait until the cluster can do without this node. Without quorum, do nothing.
+    """Take the restart lock, and wait until the other nodes can keep quorum without this node.
 
-    held: keeps the lock until the daemon stops.
-    Raises Timeout.
+    Return immediately if this node is not quorate.
+
+    held: an ExitStack that holds the lock until the daemon stops.
+    Raises Timeout if the deadline passes.
     """
     while _has_quorum(status := client.status()):
         left = None if math.isinf(deadline.left) else max(0.001, deadline.left)
@@ -106,7 +110,10 @@ def _has_quorum(status: Status) -> bool:
 
 
 def missing_nodes(status: Status) -> list[str]:
-    """Describe the nodes that are offline or not up to date or, if there are none, any other temporary obstacle."""
+    """Return a phrase such as `n2 is offline` for each node that is offline or not up to date.
+
+    If there is no such node, return any other temporary reason to delay a restart.
+    """
     current = set(status["store"]["durable_on"])
     missing = [f"{node['name']} is offline" for node in status["nodes"] if not node["online"]]
     behind = [node["name"] for node in status["nodes"] if node["online"] and node["id"] not in current]
@@ -119,9 +126,9 @@ def _is_worth_waiting(status: Status) -> bool:
 
 
 def find_missing(status: Status, options: QuorumOptions) -> list[str]:
-    """Return what has to change before this node may restart, or an empty list if it may restart now.
+    """Return the reasons why this node must wait before restarting, or an empty list if it may restart now.
 
-    It may also restart if waiting would not help: all nodes are online and up to date, and the arbiter works.
+    The list is also empty if waiting would not help: all nodes are online and up to date, and the arbiter works.
     """
     current, missing = set(status["store"]["durable_on"]), missing_nodes(status)
     if "may_fail" in status and status["node"]["id"] in status["may_fail"]["nodes"]:

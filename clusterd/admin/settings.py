@@ -25,7 +25,10 @@ class Setting(TypedDict):
 
 
 def read_setting(client: Client, key: str) -> Setting:
-    """Return a key such as `totem.token` or `nodelist.node.1.name`. Raises NotFound if there is no such key."""
+    """Return the value and the default of a key such as `totem.token` or `nodelist.node.1.name`.
+
+    Raises NotFound if there is no such key.
+    """
     present = load_active_config(client, client.connect().node_id).flat
     defaults, section = list_defaults(nested=True), key.rpartition(".")[0]
     general = re.sub(r"\.\d+\.", ".", key)  # without the number of a node or link
@@ -38,7 +41,10 @@ def read_setting(client: Client, key: str) -> Setting:
 
 
 def list_defaults(*, nested: bool = False) -> dict[str, str | None]:
-    """Return the default of each key in a top-level section. nested: also of the keys in the sections below them."""
+    """Return the default value of each key in the top-level sections of corosync.conf.
+
+    nested: if True, include the keys of subsections too.
+    """
     found: dict[str, str | None] = {}
 
     def add(model: type[SectionModel], path: str) -> None:

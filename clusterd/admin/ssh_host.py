@@ -1,7 +1,7 @@
-"""Lets SSH on this host use the keys in the tree (ssh_keys.py).
+"""Configures SSH on this host to use the keys stored in the cluster's file tree (ssh_keys.py).
 
-Besides its usual files, SSH reads the two files below. The keys that root has confirmed are copied to them
-(clusterd/host/ssh_copies.py), so the host's own files stay unchanged:
+SSH reads the two files below in addition to its usual ones. Keys that root has confirmed are copied into these two
+files (clusterd/host/ssh_copies.py), so the host's own SSH files stay unchanged:
 
     /etc/ssh/ssh_known_hosts2     from priv/known_hosts
     /root/.ssh/authorized_keys2   from priv/authorized_keys
@@ -35,10 +35,10 @@ QUIET = "case $- in *i*) ;; *) return;; esac"
 
 
 def share(client: Client, confirm: Callable[[list[str]], None], dry_run: bool = False) -> list[str]:
-    """Set up SSH between this host and the other nodes, and return a phrase for each thing that was created.
+    """Set up SSH between this host and the other nodes. Return a description of each key, entry or file created.
 
-    confirm: gets a line for each key that this host is about to trust, and raises an error to prevent that.
-    Raises Failed, OSError, and the same errors as a write to the tree.
+    confirm: called with one line for each key that this host is about to trust. It raises an error to reject the keys.
+    Raises Failed, OSError, or the same errors as any write to the tree.
     """
     made = []
     (me,) = [node for node in client.status()["nodes"] if node["local"]]
@@ -56,7 +56,10 @@ def share(client: Client, confirm: Callable[[list[str]], None], dry_run: bool = 
 
 
 def read_keys(node: str, names: Iterable[str]) -> NodeKeys | None:
-    """Return the keys of this host, or None if root has no key yet. Raises Failed and OSError."""
+    """Return this host's public SSH host keys and root's public key, or None if root has no key yet.
+
+    Raises Failed if the host has no SSH host keys. May also raise OSError.
+    """
     found = [key for path in sorted(ssh_copies.SERVER.glob("ssh_host_*_key.pub")) if (key := _read_key(path))]
     if not found:
         raise Failed(
@@ -80,7 +83,7 @@ def create_root_key() -> None:
 
 
 def find_old_links() -> list[Path]:
-    """Return the links to the tree that version 0.3 has created instead of copies. Raises OSError."""
+    """Return the SSH files that are symbolic links into the tree. Version 0.3 created such links. Raises OSError."""
     return [path for source, path in ssh_copies.list_copies().items() if _is_link(path, source)]
 
 
@@ -97,11 +100,12 @@ def _describe(source: str, key: str, comment: str) -> str:
 def copy_keys(
     texts: dict[str, str], own: NodeKeys | None, confirm: Callable[[list[str]], None], dry_run: bool = False
 ) -> list[str]:
-    """Copy the keys from the tree to SSH's files, and return a phrase for each change. Raises Failed and OSError.
+    """Copy the SSH keys from the tree to this host's SSH files, and return a description of each change.
 
-    texts:   the files of the tree, by path.
-    own:     the keys of this host, which need no confirmation.
+    texts:   the contents of the tree's key files, by path.
+    own:     this host's own keys, which need no confirmation.
     confirm: see `share`.
+    Raises Failed or OSError.
     """
     changes, new = {}, []
     mine = {KNOWN_HOSTS: own.host_keys, AUTHORIZED_KEYS: (own.root_key,)} if own else {}
@@ -159,7 +163,7 @@ def find_problems() -> Iterator[str]:
 
 
 def _server_settings() -> dict[str, str]:
-    """Return the settings of the SSH server for root, or nothing if they cannot be read."""
+    """Return the SSH server settings that apply to root, or an empty dict if they cannot be read."""
     program = shutil.which("sshd", path="/usr/sbin:/usr/local/sbin:/sbin")
     if program is None:
         return {}
@@ -170,7 +174,7 @@ def _server_settings() -> dict[str, str]:
 
 
 def _login_output() -> str:
-    """Return what root's login files print when a program runs a command through SSH, at most one line."""
+    """Return the first line that root's shell startup files print when a command is run through SSH, or ""."""
     root = pwd.getpwuid(0)
     environment = {"HOME": root.pw_dir, "SSH_CLIENT": "127.0.0.1 1 22", "PATH": os.environ.get("PATH", os.defpath)}
     try:
@@ -183,6 +187,6 @@ def _login_output() -> str:
 
 
 def _read_key(path: Path) -> str:
-    """Return the type and the data of a public key, or "" if the file contains none."""
+    """Return the public key in a file as `TYPE DATA`, or "" if the file contains no key."""
     words = path.read_text(errors="replace").split()
     return " ".join(words[:2]) if len(words) > 1 else ""

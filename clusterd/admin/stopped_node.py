@@ -39,10 +39,10 @@ class Repair(TypedDict):
 
 
 class StoppedNode:
-    """A node whose daemon does not answer: this host's own, or the node `lab_node` of a lab."""
+    """A node whose daemon does not answer. It is this host's own node, unless `lab_node` selects a node in a lab."""
 
     def __init__(self, lab: str = "", lab_node: str | None = None) -> None:
-        """Raises NotFound if the lab or its node does not exist."""
+        """Locate the node's files. Raises NotFound if the lab or the lab node does not exist."""
         self._paths = node_paths(None, None, DEFAULT_SOCKET)
         self._lab = layout.load_existing(lab) if lab_node else None
         self.files = NodeFiles(self._paths.config, self._paths.state)
@@ -56,7 +56,10 @@ class StoppedNode:
         return self._paths.owner_rights() if self._lab is None else owner.rights_of_owner(self.files.state)
 
     def find_damage(self) -> list[Damage]:
-        """Return the damaged files. The list is empty if none needs manual repair, or this user cannot read them."""
+        """Return the node's damaged files.
+
+        The list is empty if no file needs manual repair, or if this user cannot read the files.
+        """
         if self._is_left_to_corosync():
             return []
         try:
@@ -75,14 +78,14 @@ class StoppedNode:
             return None
 
     def _is_left_to_corosync(self) -> bool:
-        """Return True if `import` has stopped clusterd on purpose, so that its files need no repair."""
+        """Return True if clusterd was stopped deliberately by the `import` command. Its files then need no repair."""
         last = self._read_import()
         if last is None or (last.target == "clusterd" and last.cleared):
             return False
         return not last.finished or programs.is_running(programs.COROSYNC)
 
     def hint(self) -> str:
-        """Return why the daemon cannot start, and the next step; "" if its files are not the reason."""
+        """Return why the daemon cannot start and what to do about it, or "" if the node's files are not the cause."""
         if self._is_left_to_corosync() and (last := self._read_import()) and not last.finished:
             return progress.describe_incomplete(last.target)
         if stuck := self.find_stuck_daemon():
@@ -101,9 +104,10 @@ class StoppedNode:
         return Conflict(f"clusterd (pid {pid}) waits for a disk", hint)
 
     def repair(self, found: list[Damage], *, dry_run: bool, report: Report) -> Repair:
-        """Replace the damaged files, and start the daemon. The caller must have confirmed any loss.
+        """Replace the damaged files, and start the daemon. The user must already have accepted any data loss.
 
-        Raises Failed if a file cannot be replaced, Conflict if the daemon runs, Denied and OSError.
+        Raises Failed if a file cannot be replaced, and Conflict if the daemon is running. Also raises Denied and
+        OSError.
         """
         rows = [DamagedFile(file=str(one.path), problem=one.text, may_be_missing=one.loss or None) for one in found]
         if dry_run:
@@ -131,7 +135,7 @@ class StoppedNode:
 
 
 def check_repairable(found: list[Damage]) -> None:
-    """Raise Failed if one of the files has no replacement."""
+    """Raise Failed if no replacement is available for one of the damaged files."""
     for one in found:
         if one.content is None:
             raise Failed(one.text, one.advice)

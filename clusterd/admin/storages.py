@@ -1,6 +1,7 @@
-"""Adds the storages in the tree's storage.cfg to this host's allow list, whenever root chooses to trust the tree.
+"""Adds the storages in the tree's storage.cfg to the list of storages that guests on this host may use.
 
-That happens during an installation, join, import or restore. Debian's package runs this module as a program.
+This happens only when root chooses to trust the tree: during an installation, join, import or restore. Debian's package
+runs this module as a program.
 """
 
 from __future__ import annotations
@@ -20,9 +21,11 @@ from clusterd.state.node_paths import NodePaths, node_paths
 
 
 def allow_configured(paths: NodePaths, report: ReportStep, warn: ReportStep, *, only_first: bool = False) -> None:
-    """Allow guests on this host to use the configured storages, and report each storage. A failure is only a warning.
+    """Allow guests on this host to use the storages in storage.cfg, and report each storage.
 
-    only_first: do nothing if this host already has an allow list.
+    A failure is reported as a warning, not raised.
+
+    only_first: do nothing if this host already has a list of allowed storages.
     """
     for allow in extensions.load_all("storages").values() if paths.is_default else ():
         try:
@@ -33,7 +36,10 @@ def allow_configured(paths: NodePaths, report: ReportStep, warn: ReportStep, *, 
 
 
 def read_storages(paths: NodePaths) -> tuple[str, str]:
-    """Return the text of storage.cfg and this node's name, even if the daemon is down. Raises ClientError, OSError."""
+    """Return the text of storage.cfg and this node's name, even if the daemon is not running.
+
+    Raises ClientError or OSError.
+    """
     if (config := create.read_own_config(paths)) is None:
         return "", ""
     try:

@@ -39,7 +39,10 @@ class FoundCluster(TypedDict):
 
 
 class Surroundings(TypedDict):
-    """This host's networks and the clusters on them. default: the default address for link 0, or "" if none."""
+    """This host's networks, and the clusters found on them.
+
+    default: the default address for link 0, or "" if there is none.
+    """
 
     networks: list[OwnNetwork]
     clusters: list[FoundCluster]

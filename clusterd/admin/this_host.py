@@ -27,9 +27,9 @@ class DaemonChange(Changes):
 
 
 def choose_target(prefix: str | None, staging: str) -> InstallTarget:
-    """Return the directories of an installation. Raises UsageError if apt manages them.
+    """Return the directories to install into. Raises UsageError if clusterd was installed as a Debian package.
 
-    staging: a directory that stands in for `/`, for packaging; "" for none.
+    staging: a directory that replaces `/` when building a package, or "" to install on this host.
     """
     staging = staging.rstrip("/")
     target = InstallTarget(Path(prefix) if prefix else install.default_prefix(staging), staging)
@@ -54,7 +54,10 @@ def install_clusterd(
 
 
 def uninstall_clusterd(target: InstallTarget, paths: NodePaths, *, report: Report) -> Changes:
-    """Stop all services and guests, and undo the installation. Configuration, data and users stay. Raises Denied."""
+    """Stop all services and guests, and uninstall clusterd. Raises Denied.
+
+    The configuration, data and user accounts are kept.
+    """
     recorder, before = Recorder(report), install.list_installed(target)
     if not target.staging:
         paths.check_permission()
@@ -71,10 +74,11 @@ def _find_changed(before: dict[str, str], after: dict[str, str]) -> list[str]:
 
 
 def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *, report: Report) -> DaemonChange:
-    """Start those services of this node that are not running.
+    """Start any of this node's services that are not running.
 
-    find_node: returns the node whose files are checked first, or None if they are unknown.
-    Raises Denied, and Conflict if this host is not in a cluster, its files are damaged or its disk does not respond.
+    find_node: returns the StoppedNode whose files are checked for damage first, or None if its files are unknown.
+    Raises Denied if the user lacks permission.
+    Raises Conflict if this host is not in a cluster, its files are damaged, or its disk does not respond.
     """
     paths.check_permission()
     recorder, node = Recorder(report), find_node()

@@ -1,4 +1,4 @@
-"""Reports which version each node runs, what the cluster uses, and the next step of an update."""
+"""Reports the progress of an update: each node's version, the store's active feature level, and the next step."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ def check_update(client: Client) -> UpdateReport:
 
 
 def _running_versions(client: Client, status: Status) -> dict[int, RunningVersion]:
-    """Return the program of each node, as far as it is known."""
+    """Return node id -> the clusterd version that the node runs, for the nodes whose version is known."""
     found = {}
     for node in status["nodes"]:
         running = None
@@ -97,8 +97,8 @@ class UpdateReport:
 
     status:    one node's answer to `status`.
     options:   the quorum options of the active configuration.
-    running:   the last known program of each node.
-    installed: the version installed on this host, which its daemon may not run yet.
+    running:   node id -> the last version that the node is known to have run.
+    installed: the version installed on this host, which its daemon may not be running yet.
     """
 
     def __init__(
@@ -145,9 +145,10 @@ class UpdateReport:
         }
 
     def _quorate_without(self, node: int) -> bool | None:
-        """Return True if the other nodes go on writing. None: there is no quorum now.
+        """Return True if the cluster stays writable without this node, or None if there is no quorum now.
 
-        While the daemon or the arbiter is too old to tell, the votes of the nodes that are up to date decide.
+        The answer normally comes from the daemon's status. If the daemon or the arbiter is too old to provide it, count
+        the votes of the other nodes whose stores are up to date.
         """
         if self._forecast is None:
             return None
@@ -157,19 +158,23 @@ class UpdateReport:
         return len(lost) < len(self._forecast.members) and self._forecast.after_loss(sorted(lost)).quorate
 
     def _level(self, nodes: list[NodeVersion]) -> StoreLevel:
-        """Return the store level in use, the highest one that any node supports, and the nodes that prevent it."""
+        """Return the store's active feature level, the highest supported level, and the nodes blocking an upgrade."""
         active = self._status["store"].get("level")
         newest = max((node["level"] for node in nodes if node["level"]), default=active)
         blocked = [node["id"] for node in nodes if not node["online"] or (node["level"] or 0) < (newest or 0)]
         return {"active": active, "newest": newest, "blocked_by": blocked if active != newest else []}
 
     def _next(self, outdated: list[NodeVersion], newest: str) -> NextUpdate | None:
-        """Return the next node to update, and what has to happen before; None if no node has to be updated."""
+        """Return the next node to update and the prerequisites for doing so, or None if no node is outdated."""
         if not outdated:
             return None
 
         def order(one: NodeVersion) -> tuple[bool, bool, bool, int]:
-            """Prefer online nodes, those that the others can spare, and this one if it only has to restart."""
+            """Return the sort key that decides which node to update first.
+
+            Online nodes come first. Among them, prefer nodes that are not needed for quorum. As a last criterion before
+            the node id, prefer the local node if it only needs a restart.
+            """
             return not one["online"], not one["quorate_without"], not self._is_installed(one, newest), one["id"]
 
         node = min(outdated, key=order)
@@ -204,7 +209,7 @@ class UpdateReport:
         return lines
 
     def _level_lines(self, level: StoreLevel) -> list[str]:
-        """Return one line if a higher store level than the active one is possible."""
+        """Return a line about store features that are supported but not active yet, or no lines if there are none."""
         active, newest = level["active"], level["newest"]
         if active is None or newest is None or active == newest:
             return []
@@ -232,5 +237,5 @@ class UpdateReport:
 
 
 def _order(version: str) -> tuple[list[int], str]:
-    """Return a key that sorts version numbers. Another node may report any text."""
+    """Return a sort key for a version number. Any text is accepted, because versions come from other nodes."""
     return [int(number) for number in re.findall(r"\d{1,9}", version)], version

@@ -1,9 +1,9 @@
-"""Provides the audit log helpers that commands and the daemon share: who runs a command, and an entry's size limit.
+"""Provides audit log helpers for commands and the daemon. They identify the user and limit the size of an entry.
 
 The daemon writes the audit log (clusterd/server/handlers/record.py); a command only adds notes.
 
-If the web service runs a command for a user, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to the
-address of their browser. The daemon does not rely on that name, but takes it from the user's credential.
+When the web service runs a command for a user, it sets CLUSTERD_USER to the user's name and CLUSTERD_ADDRESS to the
+address of their browser. The daemon does not trust CLUSTERD_USER. It takes the name from the user's credential.
 """
 
 from __future__ import annotations
@@ -27,14 +27,18 @@ class LogWriter(Protocol):
 
 
 def current_user() -> tuple[str, str]:
-    """Return the name of the user who ran the command, with or without sudo, and the address they logged in from."""
+    """Return the name and login address of the user who ran the command. Under sudo, this is the invoking user."""
     if name := os.environ.get("CLUSTERD_USER"):
         return name, os.environ.get("CLUSTERD_ADDRESS", "")
     return os.environ.get("SUDO_USER") or user_name(), login_address()
 
 
 def find_origin() -> str:
-    """Return the `origin` argument for a client: a web user's address, the user who used sudo or SSH, or ""."""
+    """Return the origin of this command, for the audit log.
+
+    For a web user, this is the browser's address. For an SSH login, it is `NAME from ADDRESS`. For a local login, it is
+    the name of the user who ran sudo, or "" without sudo.
+    """
     name, address = current_user()
     if "CLUSTERD_USER" in os.environ:
         return address
@@ -77,6 +81,6 @@ def log(client: LogWriter, text: str) -> None:
 
 
 def clean(text: str, size: int = MAX_TEXT) -> str:
-    """Return a text with its unprintable characters escaped, and cut to `size` bytes."""
+    """Escape the unprintable characters in a text, and truncate the result to `size` bytes."""
     data = "".join(one if one.isprintable() else ascii(one)[1:-1] for one in text[: size + 1]).encode()
     return data.decode() if len(data) <= size else data[: size - 3].decode(errors="ignore") + "..."

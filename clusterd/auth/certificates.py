@@ -49,8 +49,10 @@ class CertificatePair:
 
 
 def create_authority(cluster: str, now: dt.datetime) -> CertificatePair:
-    """Create an authority with a new identity. Clients that trust only the new authority reject everything signed by
-    the previous one."""
+    """Create a certificate authority with a new key and subject.
+
+    Clients that trust only the new authority reject all certificates signed by the previous one.
+    """
     name = _name(_authority_name(cluster), str(uuid.uuid4()))
     return _authority(name, ec.generate_private_key(ec.SECP256R1()), now)
 
@@ -115,7 +117,9 @@ def is_signed_by(certificate: bytes, authority: bytes) -> bool:
 
 
 def is_authority_of(certificate: bytes, authority: bytes, cluster: str) -> bool:
-    """Return True if `certificate` has the subject of `authority`, or has the name of a CA created for `cluster`.
+    """Return True if `certificate` appears to be a current or former CA certificate of this cluster.
+
+    It must have the same subject as the current CA, or the common name that clusterd gives this cluster's CAs.
 
     authority: the certificate of the cluster's current CA. Both certificates are in PEM format.
     """
@@ -161,9 +165,10 @@ def normalize_name(name: str) -> str:
 
 
 def fingerprint(certificate: bytes) -> str:
-    """Return the SHA-256 fingerprint of a PEM certificate, as `12:AB:...`. Raises ValueError.
+    """Return the SHA-256 fingerprint of a PEM certificate, in the form `12:AB:...`.
 
-    Users verify it before trusting a cluster for the first time.
+    Users verify this fingerprint before they trust a cluster for the first time.
+    Raises ValueError if the certificate cannot be parsed.
     """
     return x509.load_pem_x509_certificate(certificate).fingerprint(hashes.SHA256()).hex(":").upper()
 
@@ -214,7 +219,10 @@ def _read(pair: CertificatePair) -> x509.Certificate:
 
 
 def _key(pair: CertificatePair) -> _SigningKey:
-    """Return the private key. Raises ValueError or TypeError if it cannot be read or is of another kind."""
+    """Load the private key of a certificate pair.
+
+    Raises ValueError or TypeError if the key cannot be read, and ValueError if its type is not supported.
+    """
     key = serialization.load_pem_private_key(pair.key, None)
     if not isinstance(key, _SigningKey):
         raise ValueError(f"a {type(key).__name__} is not supported")

@@ -1,11 +1,11 @@
 """Identifies the clients of the local socket and decides what they may do (docs/reference/security.md).
 
-The kernel reports the connected process (SO_PEERCRED); the client's own claims are ignored. Root and the daemon's user
-may do everything. Members of one configured group may change ordinary files and use locks. Every local user may read
-status and quorum. The rules for access to files are in cfs/tree/permissions.py.
+The kernel reports which process has connected (SO_PEERCRED); the client's own claims are ignored. Root and the daemon's
+user may do everything. Members of one configured group may change ordinary files and use locks. Every local user may
+read the cluster's status and quorum state. The rules for file access are in cfs/tree/permissions.py.
 
-The web service can act for a user of the web interface, if it sends that user's session ticket or API token in its
-hello. The connection then has only the permissions of that user.
+The web service can act on behalf of a web user. To do so, it sends that user's session ticket or API token in the first
+message of a connection. The connection then has only that user's permissions.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ class WebUsers(Protocol):
         ...
 
     def extend(self, credential: str) -> str:
-        """Return a credential that stays valid briefly after the cluster's keys change, or "" (see session.py)."""
+        """Return a session ticket that stays valid for a short time, even if the cluster key changes.
+
+        Return "" if `credential` is not a valid ticket. See clusterd/server/connections/session.py.
+        """
         ...
 
 
@@ -65,9 +68,9 @@ class WebUsers(Protocol):
 class Peer:
     """The credentials that a client process had when it connected.
 
-    user:    the user for whom the process acts, and whose permissions replace its own; None if it acts for itself.
-    address: the IP address from which that user has connected; "" if there is none.
-    login:   for a command that runs as root, the user who ran sudo and their address, as the command reports them.
+    user:    the web user on whose behalf the process acts, or None. That user's permissions replace the process's own.
+    address: the IP address from which the web user connected, or "".
+    login:   the name and address of the user who ran sudo, as reported by a command that runs as root.
     """
 
     pid: int
@@ -99,12 +102,13 @@ def peer_of(sock: socket.socket) -> Peer:
 
 @dataclass(frozen=True, slots=True)
 class Authority:
-    """The users with special permissions.
+    """The rules that decide what each client of the local socket may do.
 
-    uid:   the daemon's user.
-    group: gid of the group that may change ordinary files, or None.
-    web:   uid of the web service, or None. It may forward requests from joining hosts, which authenticate themselves.
-    proxy: gid of Proxmox VE's web server, or None if that is not installed.
+    uid:   the uid of the daemon's user.
+    group: the gid of the group that may change ordinary files, or None.
+    web:   the uid of the web service, or None. This service may forward requests from joining hosts, which
+           authenticate themselves.
+    proxy: the gid of Proxmox VE's web server, or None if it is not installed.
     """
 
     uid: int = field(default_factory=os.geteuid)
@@ -121,7 +125,7 @@ class Authority:
         return peer.user is None and peer.uid in (0, self.uid)
 
     def with_origin(self, peer: Peer, origin: object) -> Peer:
-        """Return the peer with the address or login name that it reports, if the peer is trusted to report it."""
+        """Return the peer with `origin` added as its address or login name, if the peer is trusted to report it."""
         is_own = peer.uid in (0, self.uid)
         if not isinstance(origin, str) or not origin or not (is_own or peer.uid == self.web):
             return peer
@@ -143,7 +147,7 @@ class Authority:
         return found
 
     def may_change(self, peer: Peer) -> bool:
-        """Return True if the peer may change at least ordinary files."""
+        """Return True if the peer has write access. Reserved files, such as keys and rights, need more than this."""
         return self.owner(peer) or Caller.GROUP in self.caller(peer)
 
     def may_view(self, peer: Peer) -> bool:
@@ -155,7 +159,7 @@ class Authority:
         return (peer.user is None and peer.uid == self.web) or self.owner(peer)
 
     def is_preferred(self, peer: Peer) -> bool:
-        """Return True if the peer is exempt from the tight limits for users who may only read."""
+        """Return True if the peer is exempt from the stricter resource limits that apply to read-only users."""
         return self.may_forward(peer) or self.may_change(peer)
 
     def may_touch(self, peer: Peer, path: str) -> bool:
@@ -163,7 +167,10 @@ class Authority:
         return permissions.may_list(self.caller(peer), path)
 
     def refusal(self, peer: Peer, request: Request) -> tuple[str, str] | None:
-        """Return the error message and hint if the peer may not use a path or name in a request, otherwise None."""
+        """Return an error message and a hint if the request uses a path or name that is off limits to the peer.
+
+        Return None if the peer may use all paths and names in the request.
+        """
         if self.owner(peer):
             return None
         caller = self.caller(peer)

@@ -40,7 +40,10 @@ def password_file(password: str) -> bytes:
 
 
 def no_password(name: str) -> bytes:
-    """Return a dummy password file that matches nothing. It takes as long to check, to hide which users exist."""
+    """Return a dummy password file that matches no password.
+
+    Checking it takes as long as checking a real file, so response times do not reveal which users exist.
+    """
     return json.dumps({"kdf": "scrypt", "n": _N, "r": _R, "p": _P, "salt": "", "hash": "", "name": name}).encode()
 
 
@@ -62,7 +65,7 @@ def find_weakness(password: str, names: Iterable[str] = ()) -> str:
 
 
 def _count_unpredictable(text: str) -> int:
-    """Count the characters in a text. A sequence such as `123` or `qwe` counts as one character."""
+    """Count the characters in a text, treating each sequence such as `123` or `qwe` as one character."""
     rows = f"{_ROWS} {_ROWS[::-1]}"
     at = count = 0
     while at < len(text):
@@ -75,7 +78,7 @@ def _count_unpredictable(text: str) -> int:
 
 
 def was_checked(file: bytes) -> bool:
-    """Return True if the password was checked with `find_weakness` when it was set. file: the password file."""
+    """Return True if a password file records that its password passed `find_weakness` when it was set."""
     try:
         return json.loads(file).get("checked") is True
     except (ValueError, AttributeError, RecursionError):
@@ -85,7 +88,7 @@ def was_checked(file: bytes) -> bool:
 def matches(password: str, file: bytes) -> bool:
     """Return True if the password matches the password file.
 
-    No password matches a damaged file, or a file with a second factor (totp.py). Use `PasswordCheck.verify` for logins.
+    Always return False if the file is damaged or has a second factor (totp.py). For logins, use `PasswordCheck.verify`.
     This call takes about 40 ms of CPU time, during which the GIL is released.
     """
     try:

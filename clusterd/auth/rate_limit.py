@@ -1,10 +1,10 @@
-"""Limits wrong passwords and tokens per address on each member, and computes the delays after many wrong guesses.
+"""Rate-limits attempts to guess passwords and tokens, and computes the backoff after many failures.
 
-Each address may send five wrong secrets per minute. An IPv6 /64 network counts as one address, because a host can use
-any address in it. Invariant: at most MAX_ADDRESSES addresses are stored.
+Each member accepts five failed attempts per minute from one address. An IPv6 /64 network counts as one address, because
+a host can use any address in it. Invariant: at most MAX_ADDRESSES addresses are stored.
 
-The members also share their counts of wrong guesses (guesses.py). After FREE_FAILURES, each further failure doubles
-the delay before the next guess, up to an hour. Each hour without a failure reduces the count by one.
+The members also share their failure counts (guesses.py). After FREE_FAILURES failures, each further one doubles the
+delay before the next attempt, up to an hour. Each hour without a failure reduces the count by one.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def canonical_address(address: str) -> str:
 
 
 def counted_address(address: str) -> str:
-    """Return the address itself or, for IPv6, its /64 network, whose addresses are counted together."""
+    """Return the key under which an address is rate-limited: an IPv4 address itself, or an IPv6 address's /64."""
     found = canonical_address(address)
     try:
         return str(ipaddress.IPv6Network((found.partition("%")[0], 64), strict=False))
@@ -56,17 +56,20 @@ def counted_network(address: str) -> str:
 
 
 def short_digest(name: str) -> str:
-    """Return a short, fixed-length hash that represents an address or a user in a status value."""
+    """Return a short, fixed-length hash of an address or user name, for use in a node's published status values."""
     return hashlib.sha256(name.encode("utf-8", "replace")).hexdigest()[:16]
 
 
 def doubled_wait(doublings: int, since: float, now: float) -> float:
-    """Return the seconds left of a backoff of 2**doublings seconds that began at `since`; 0 if `doublings` < 0."""
+    """Return the seconds that remain of a backoff that began at `since`.
+
+    The backoff lasts 2**doublings seconds, but at most MAX_WAIT. Return 0 if `doublings` is negative.
+    """
     return 0.0 if doublings < 0 else max(0.0, since + min(MAX_WAIT, 2.0 ** min(doublings, 32)) - now)
 
 
 class Failures(NamedTuple):
-    """Wrong guesses: their number, and the Unix time of the last one."""
+    """The number of failed attempts to guess a secret, and the Unix time of the last attempt."""
 
     failures: int = 0
     time: float = 0.0

@@ -1,13 +1,13 @@
 """Signs and checks session tickets, so that a user who has logged in on one node is logged in on all nodes.
 
-A ticket has the form `USER:ISSUED:SESSION:SIGNATURE`, with the time of issue in hexadecimal Unix seconds. The signing
+A ticket has the form `USER:ISSUED:SESSION:SIGNATURE`, where ISSUED is a Unix time in hexadecimal seconds. The signing
 key is derived from the cluster key (session_keys.py), so tickets remain valid without quorum and after restarts.
 
-The signature also covers the user's file, so a ticket becomes invalid when the user's password or role changes.
+The signature also covers the file that stores the user's password and role. Changing either invalidates the ticket.
 
-Tickets are renewed while a session is in use. All tickets of a session contain the session's name `START-RANDOM`, so
-that a logout invalidates all of them (ended_sessions.py). Older versions issued tickets without this name. Each such
-ticket counts as a separate session.
+Tickets are renewed while a session is in use. All tickets of a session contain the same session name, `START-RANDOM`,
+so a logout can invalidate all of them (ended_sessions.py). Older versions issued tickets without a session name. Each
+such ticket counts as a separate session.
 """
 
 from __future__ import annotations
@@ -62,11 +62,11 @@ class Ticket(NamedTuple):
         return self.session or f"{max(0, self.issued):x}-{digest[:16]}"
 
     def was_issued_before(self, then: float) -> bool:
-        """Return True if the ticket was issued before this Unix time, even if the clocks of the nodes differ."""
+        """Return True if the ticket was issued before this Unix time, allowing for clock skew between the nodes."""
         return self.issued < then - _EARLY
 
     def is_valid(self, key: bytes, file: bytes, now: float) -> bool:
-        """Return True if the ticket was signed with this key, for this user file, and is still valid."""
+        """Return True if the ticket is unexpired and was signed with this key for this password file."""
         if not (-_EARLY <= now - self.issued < LIFETIME and -_EARLY <= now - start_of(self.session_name) < MAX_AGE):
             return False
         given = self.signature.encode("utf-8", "surrogateescape")
@@ -75,18 +75,18 @@ class Ticket(NamedTuple):
 
 
 def start_of(session: str) -> int:
-    """Return the Unix time at which a session began. Raises ValueError if this is not the name of a session."""
+    """Return the Unix time at which a session began. Raises ValueError if `session` is not a valid session name."""
     if not _SESSION.fullmatch(session):
         raise ValueError(f"{session[:40]!r} is not the name of a session")
     return int(session.partition("-")[0], 16)
 
 
 def issue_ticket(user: str, key: bytes, file: bytes, now: float, session: str = "") -> str:
-    """Return a new ticket.
+    """Return a new session ticket.
 
-    key:     see session_keys.py.
-    file:    the content of the user's file; b"" if there is none.
-    session: the name of the session that continues; "" for a new one.
+    key:     the signing key (see session_keys.py).
+    file:    the content of the user's password file, or b"" if there is none.
+    session: the name of the session to continue, or "" to start a new session.
     """
     issued = int(now)
     name = f"{user}:{issued:x}:{session or f'{issued:x}-{os.urandom(8).hex()}'}:"

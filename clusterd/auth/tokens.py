@@ -5,8 +5,8 @@ of the SHA-256 fingerprint of the web service's certificate. The fingerprint all
 cluster.
 
 For each token, the tree contains a JSON file `priv/join-token/DIGEST`: {"expires": Unix time, "by": creator}. The
-transaction that records a join renames the file to `DIGEST.used`. Its host can use it again until it is a node. Both
-kinds of file are in one folder, so that removing the folder revokes all tokens.
+transaction that records a join renames the file to `DIGEST.used`. The joining host can reuse the token until its join
+is complete. Both kinds of file are in one folder, so that removing the folder revokes all tokens.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _PARTIAL_TOKEN = re.compile(r"(?=[A-Z]*[2-7])[A-Z2-7]{26}(\.[A-Z2-7]{0,15})?")
 
 
 def new_token(fingerprint: str) -> str:
-    """Return a new token. fingerprint: the web service certificate's fingerprint, such as `12:AB:...`."""
+    """Return a new one-time token for joining the cluster.
+
+    fingerprint: the fingerprint of the web service's certificate, such as `12:AB:...`.
+    """
     return f"{_base32(os.urandom(SECRET))}.{fingerprint_part(fingerprint)}"
 
 
@@ -38,7 +41,7 @@ def is_token(text: str) -> bool:
 
 
 def is_partial_token(text: str) -> bool:
-    """Return True for the first part of a token. Double-clicking, for example, selects only the part before the dot."""
+    """Return True if the text is only the part of a token before the dot. A double-click selects only that part."""
     return _PARTIAL_TOKEN.fullmatch(text) is not None
 
 
@@ -48,17 +51,20 @@ def fingerprint_part(fingerprint: str) -> str:
 
 
 def token_path(token: str) -> str:
-    """Return the path of a token's file. It depends only on the secret, because the certificate may be renewed."""
+    """Return the path of a token's file.
+
+    The path depends only on the token's secret, because the fingerprint changes when the certificate is renewed.
+    """
     return f"{JOIN_TOKENS}/{token_digest(token)}"
 
 
 def used_path(path: str) -> str:
-    """Return the path that a token's file has while its host is joining."""
+    """Return the path to which a token's file is renamed while a host is joining with that token."""
     return f"{JOIN_TOKENS}/{path.rpartition('/')[2]}.used"
 
 
 def token_digest(token: str) -> str:
-    """Return the digest of a token's secret. token: the whole token, or only its secret."""
+    """Return the digest of a token's secret. Accepts either the whole token or only the secret."""
     secret = token.partition(".")[0]
     return hashlib.sha256(f"clusterd join token {secret}".encode()).hexdigest()[:32]
 
@@ -68,7 +74,7 @@ def token_file(expires: float, by: str) -> bytes:
 
 
 def expired(file: bytes, now: float) -> bool:
-    """Return True if a token has expired or its file is damaged. file: the file's content."""
+    """Return True if the content of a token's file is damaged or shows that the token has expired."""
     try:
         content: Any = json.loads(file)
         return not now < float(content["expires"]) <= now + 2 * MAX_TTL

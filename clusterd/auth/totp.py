@@ -1,10 +1,14 @@
 """Stores and checks a user's second factor: time-based one-time passwords (TOTP, RFC 6238).
 
-The factor is part of the user's password file, which then has "kdf": "scrypt+totp" and "totp": {"key": base32, "step":
-the time step of the code that enabled it}. `password.matches` rejects every password for a file with that "kdf". Older
-nodes therefore refuse the login, as does any code that checks a password without `PasswordCheck.verify`.
+The second factor is stored in the user's password file, in two fields:
 
-A session ticket's signature covers the file. Enabling or removing the factor therefore ends the user's sessions.
+    "kdf":  "scrypt+totp"
+    "totp": {"key": the secret in base32, "step": the time step of the code that enabled the factor}
+
+`password.matches` rejects every password if the file has this "kdf". The second factor therefore cannot be bypassed on
+older nodes, or by code that checks a password without `PasswordCheck.verify`.
+
+A session ticket's signature covers the password file. Enabling or removing the factor thus ends the user's sessions.
 """
 
 from __future__ import annotations
@@ -28,20 +32,22 @@ _KDF, _PLAIN_KDF = "scrypt+totp", "scrypt"
 
 
 class Factor(NamedTuple):
-    """A second factor.
+    """A user's second factor (TOTP).
 
-    key:  the secret that the user's device has too, in base32.
-    step: codes up to this time step are no longer valid.
+    key:  the secret shared with the user's device, in base32.
+    step: codes for this time step and earlier ones are no longer valid.
     """
 
     key: str
     step: int = 0
 
     def find_step(self, code: str, now: float) -> int | None:
-        """Return the time step of a code, or None if it is not valid now. A damaged key accepts no code.
+        """Return the time step for which a TOTP code was generated, or None if the code is not valid now.
 
-        code: as typed; spaces are ignored.
-        now:  Unix time.
+        If the key is damaged, every code is rejected.
+
+        code: the code as the user typed it. Spaces are ignored.
+        now:  the current Unix time.
         """
         given, present = "".join(code.split()).encode("utf-8", "replace"), int(now // STEP)
         try:
@@ -69,7 +75,7 @@ def new_factor() -> Factor:
 
 
 def read_factor(file: bytes) -> Factor | None:
-    """Return the factor in a password file, or None if it has none. A damaged factor accepts no code."""
+    """Return the second factor in a password file, or None if it has none. A damaged factor rejects every code."""
     fields = _fields(file)
     if fields.get("kdf") != _KDF:
         return None

@@ -1,13 +1,14 @@
 """Stores the users of the web interface and the API, with their roles and secrets.
 
-`admin` is always a user. Its password is the cluster's password (password.py). The tree contains a JSON file for each
-other user and for each API token:
+The user `admin` always exists. Its password is the cluster's password (password.py). The tree contains a JSON file for
+every other user and for every API token:
 
     priv/web/users/NAME    the fields of a password file, and "role"
-    priv/web/tokens/NAME   {"digest" of the secret, "role", "by": creator, "created" and "expires": Unix time or null}
+    priv/web/tokens/NAME   "digest" (of the secret), "role", "by" (the creator), "created" (a Unix time) and
+                           "expires" (a Unix time or null)
 
-An API token has the form `NAME:SECRET`. The secret has 16 random bytes, so it cannot be guessed, and a fast digest is
-enough.
+An API token has the form `NAME:SECRET`. The secret consists of 16 random bytes and cannot be guessed, so a fast digest
+is enough.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ def user_role(name: str, file: bytes) -> Role | None:
 
 
 class ApiToken(NamedTuple):
-    """An API token as stored. expires: Unix time, or None."""
+    """The stored record of an API token.
+
+    expires: the Unix time at which the token expires, or None if it never does.
+    """
 
     digest: str
     role: Role
@@ -79,7 +83,7 @@ class ApiToken(NamedTuple):
         return json.dumps(self._asdict()).encode() + b"\n"
 
     def accepts(self, secret: str, now: float) -> bool:
-        """Return True if this is the token's secret and the token has not expired. now: Unix time."""
+        """Return True if `secret` is correct and the token has not expired at the Unix time `now`."""
         return hmac.compare_digest(self.digest, secret_digest(secret)) and (self.expires is None or now < self.expires)
 
 
@@ -88,7 +92,7 @@ def token_path(name: str) -> str:
 
 
 def decode_token_uses(data: bytes) -> dict[str, float]:
-    """Decode a node's status value TOKEN_USES. Ignore what is not valid."""
+    """Decode a node's status value TOKEN_USES into API token name -> time of last use. Skip invalid entries."""
     return {name: float(then) for name, then in _fields(data).items() if isinstance(then, int) and abs(then) < 1 << 63}
 
 

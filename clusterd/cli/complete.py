@@ -74,14 +74,22 @@ def script(ui: Terminal, shell: str) -> None:
 
 
 def print_candidates(words: list[str]) -> int:
-    """Print the completions of the last word, unquoted and one per line. Return 0 or LOCAL_FILE."""
+    """Print the completions of the last word, unquoted and one per line.
+
+    Return 0, or LOCAL_FILE if the shell should complete local file names instead.
+    """
     return _print_completions(words, lambda word: word)
 
 
 def print_bash_candidates(words: list[str]) -> int:
-    """Print the completions of the last word, quoted for bash. Return 0 or LOCAL_FILE.
+    """Print the completions of the last word, quoted for bash.
 
-    words: as typed, with quotes. bash replaces the last word, or its text after an open quote, and adds no escapes.
+    Return 0, or LOCAL_FILE if bash should complete local file names instead.
+
+    bash inserts a completion without escaping it. The completion replaces the last word. If that word has an unclosed
+    quote, only the text after the quote is replaced.
+
+    words: the words as typed, including quotes.
     """
     *before, (done, quote, text) = map(split_at_open_quote, words or [""])
     if any("$'" in word for word in words):  # $'...' has its own quoting rules
@@ -125,7 +133,10 @@ def quote_for_bash(text: str, quote: str) -> str:
 
 
 def _print_completions(words: list[str], spell: Callable[[str], str]) -> int:
-    """Print click's completions of the last word, each quoted by `spell`. Return 0 or LOCAL_FILE."""
+    """Print the completions of the last word, each quoted by the function `spell`.
+
+    Return 0, or LOCAL_FILE if the shell should complete local file names instead.
+    """
     *before, last = words or [""]
     found = ShellComplete(ROOT, {"obj": Terminal()}, "clusterctl", "").get_completions(before, last)
     if any(item.type == "file" for item in found):
@@ -135,5 +146,5 @@ def _print_completions(words: list[str], spell: Callable[[str], str]) -> int:
 
 
 def _is_safe(word: str) -> bool:
-    """Return False for names that a terminal would interpret, or that cannot be quoted within backquotes."""
+    """Return False for a word with unprintable characters, backslashes or backquotes, which cannot be quoted safely."""
     return word.isprintable() and not set(word) & {"\\", "`"}

@@ -28,7 +28,7 @@ def _store(context: click.Context, option: click.Parameter, value: Any) -> None:
 
 
 def _global(flag: str, attribute: str, text: str, **settings: Any) -> click.Option:
-    """Return an option that sets an attribute of the Terminal, instead of a parameter of the command."""
+    """Return a global option. Its value is stored in an attribute of the Terminal, and is not passed to the command."""
     return click.Option([flag, f"global_{attribute}"], help=text, expose_value=False, callback=_store, **settings)
 
 
@@ -83,9 +83,10 @@ class Argument(click.Argument):
 
 
 class Command(click.Command):
-    """A command whose function takes the Terminal as its first argument, and returns the exit status or None for 0.
+    """A command whose function takes the Terminal as its first argument, and returns the exit status (None means 0).
 
-    A command's own option overrides a global one of the same name, which then works only before the command's name.
+    If the command has an option with the same name as a global option, the command's option takes precedence. The
+    global option then works only before the command's name.
 
     words: the command as typed, such as `fs put`. The command's group sets this attribute.
     """
@@ -119,8 +120,9 @@ class Command(click.Command):
 class Group(Command, click.Group):
     """A group of subcommands, such as `fs`. A command's module is imported only when the command is needed.
 
-    members: word -> a Group, or `module:function`. A module that starts with a dot is relative to clusterd.cli.
-    aliases: hidden alternative name -> the words of the command that it stands for, or `module:function`.
+    members: maps each subcommand's name to a Group or to `module:function`. A module name that starts with a dot is
+             relative to clusterd.cli.
+    aliases: maps hidden alternative names to the full name of a command or to `module:function`.
     """
 
     ignore_unknown_options = True  # they belong to the command that follows
@@ -134,7 +136,7 @@ class Group(Command, click.Group):
         return self.members
 
     def find(self, words: str) -> Command | None:
-        """Return the command or group with these words below this group, or None."""
+        """Return the subcommand or subgroup with a name such as `fs put`, or None."""
         word, _, rest = words.partition(" ")
         target = self.members.get(word) or self.aliases.get(word) or self.all_members().get(word)
         if target is None:
@@ -160,7 +162,7 @@ class Group(Command, click.Group):
         return [*GLOBAL_OPTIONS]  # --help and --version go to the command that follows
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Parse the global options before the next word, and leave the rest in `ctx.args`."""
+        """Parse the global options that precede the subcommand, and leave the other arguments in `ctx.args`."""
         return click.Command.parse_args(self, ctx, args)
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -177,7 +179,7 @@ class Group(Command, click.Group):
         return None, None, args
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Complete a word or an option. Unlike click's method, this does not import the commands."""
+        """Complete a subcommand's name or an option. Unlike click's method, this does not import the commands."""
         from click.shell_completion import CompletionItem
 
         flags = [flag for option in (*GLOBAL_OPTIONS, HELP, VERSION) for flag in option.opts]
@@ -190,13 +192,14 @@ def _load(reference: str) -> Any:
 
 
 def command(function: Function) -> Command:
-    """Turn a function into a command. Its docstring is the help: a summary of one line, then notes."""
+    """Turn a function into a command. Its docstring becomes the help: a one-line summary, followed by notes."""
     return click.command(cls=Command)(function)
 
 
 def argument(name: str, text: str, kind: Value | None = None, **settings: Any) -> Callable[[Function], Function]:
-    """Declare a positional argument. `settings` are those of click.argument, such as `required=False` and `nargs=-1`.
+    """Declare a positional argument.
 
-    name: the function's parameter. The help shows it in capitals, unless `metavar` is given.
+    name:     the name of the function's parameter. The help shows it in capitals, unless `metavar` is given.
+    settings: passed on to click.argument, for example `required=False` or `nargs=-1`.
     """
     return click.argument(name, cls=Argument, text=text, type=kind, **{"required": True, **settings})

@@ -44,7 +44,7 @@ def _table(ui: Terminal, rows: list[dict[str, Any]]) -> Table:
 
 
 def _join_skipped(rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Replace the checks that were skipped for the same reason by one row at the end."""
+    """Combine the checks that were skipped for the same reason into a single row at the end of the table."""
     alike: dict[tuple[str, str | None], list[dict[str, Any]]] = {}
     for row in rows:
         if row["state"] is None:

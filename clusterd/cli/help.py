@@ -85,12 +85,12 @@ def _all_commands() -> str:
 
 
 def with_arguments(shown: Command) -> str:
-    """Return the words and the arguments of a command, such as `fs put PATH [FILE]`."""
+    """Return a command's name followed by its positional arguments, such as `fs put PATH [FILE]`."""
     return " ".join([shown.words, *(one.shown for one in shown.arguments)])
 
 
 def usage(shown: Command) -> str:
-    """Return the whole command line, such as `fs put PATH [FILE] [--timeout S]`."""
+    """Return a command's usage line, such as `fs put PATH [FILE] [--timeout S]`."""
     parts = [with_arguments(shown)]
     for option in shown.options:
         if not option.hidden:
@@ -100,7 +100,7 @@ def usage(shown: Command) -> str:
 
 
 def parameters(params: Iterable[click.Parameter]) -> list[tuple[str, str]]:
-    """Return the spelling and the description of each parameter, such as `-n, --number N`."""
+    """Return (syntax, description) for each parameter. The syntax looks like `-n, --number N`."""
     return [(_spelling(one), getattr(one, "help", None) or "") for one in params]
 
 
@@ -122,7 +122,7 @@ def _table(rows: list[tuple[str, str]]) -> str:
 
 
 def _wrap(paragraph: str) -> str:
-    """Wrap a paragraph to 80 columns, unless it is aligned with multiple spaces."""
+    """Wrap a paragraph to 80 columns. Text with consecutive spaces counts as preformatted and is left unchanged."""
     return paragraph if "  " in paragraph else click.wrap_text(paragraph.replace("\n", " "), _WIDTH)
 
 

@@ -33,7 +33,8 @@ _OWN_HOST = (
 def hint_for(ui: Terminal, error: ClientError) -> str:
     """Return a hint with the next step after an error, followed by the error's notes.
 
-    Only generic hints are replaced. A specific one may say, for example, that an earlier attempt has made the change.
+    A generic hint is adapted to the node's state. A specific hint is kept, because it may contain facts such as that an
+    earlier attempt succeeded.
     """
     hint, is_usual = error.hint, error.has_usual_hint
     if type(error) is NoDaemon:  # the arbiter, for example, has an error of its own
@@ -44,7 +45,10 @@ def hint_for(ui: Terminal, error: ClientError) -> str:
 
 
 def _without_daemon(ui: Terminal, error: NoDaemon, reason: str) -> str:
-    """Return a hint for a missing daemon: repair a damaged file, start the daemon, join a cluster, or use a lab."""
+    """Return a hint for when the daemon cannot be reached.
+
+    The hint suggests repairing a damaged file, starting the daemon, joining a cluster or using a lab.
+    """
     is_stopped = reason in ("not_started", "exited") or ui.node
     if is_stopped and (node := ui.stopped_node()) and (damaged := node.hint()):
         return printable(damaged)
@@ -74,9 +78,9 @@ def _without_quorum(ui: Terminal) -> str:
 
 
 def adapt_commands(ui: Terminal, text: str) -> str:
-    """Rewrite the commands in a text to target the selected lab, and to read the log where this host keeps it.
+    """Rewrite the commands in a hint so that they use the selected lab and this host's log location.
 
-    Hints are written for an installed host. In a lab, their unchanged commands would act on the host's own node.
+    Hints are written for a regular installation. Unchanged, their commands would act on the real node, not on the lab.
     With --json, the text is returned unchanged, to match the API.
     """
     if ui.json:
@@ -101,7 +105,7 @@ def _in_lab(ui: Terminal, found: re.Match[str]) -> str:
 
 
 def _read_log(ui: Terminal, found: re.Match[str]) -> str:
-    """Return the command that reads the daemon's log, which is a file in a lab and without systemd."""
+    """Return the command that reads the daemon's log. In a lab, or on a host without systemd, the log is a file."""
     from clusterd.admin.processes import detached, service
     from clusterd.state.node_paths import node_paths
 

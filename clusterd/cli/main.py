@@ -83,7 +83,10 @@ def _parse_and_run(arguments: list[str], ui: Terminal) -> int:
 
 
 def run_with_hints(ui: Terminal, command: Callable[[], int | None]) -> int:
-    """Run a command and return its exit status. Raises ClientError, with a hint that works in the present state."""
+    """Run a command and return its exit status.
+
+    If the command raises ClientError, adapt the error's hint to the node's current state and re-raise the error.
+    """
     try:
         with explain_errors():
             return command() or 0

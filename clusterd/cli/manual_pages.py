@@ -61,9 +61,10 @@ def write_all(ui: Terminal, directory: str) -> None:
 
 
 def write_pages(directory: str, names: Iterable[str]) -> list[str]:
-    """Write pages to the man8 subdirectory of `directory`, and return their paths. names: keys of PAGES.
+    """Write manual pages to the man8 subdirectory of `directory`, and return their paths.
 
-    Raises Failed.
+    names: the pages to write, as keys of PAGES.
+    Raises Failed if a page cannot be written.
     """
     folder = f"{directory}/man{SECTION}"
     written = []
@@ -157,7 +158,10 @@ def _load_command(package: str) -> Any:
 
 
 def daemon_page(name: str, about: str, command: click.Command, statuses: Mapping[str, str]) -> Page:
-    """Return a daemon's manual page. statuses: exit status -> its meaning."""
+    """Return a daemon's manual page.
+
+    statuses: maps each exit status to its meaning.
+    """
     page = Page(name, SECTION, __version__, about)
     _add_service(page, command)
     page.heading("EXIT STATUS")
@@ -255,7 +259,7 @@ def _add_service(page: Page, command: click.Command) -> None:
 
 
 def _service_options(context: click.Context) -> list[tuple[str, str]]:
-    """Return the spellings and the description of each option."""
+    """Return (flags, description) for each option of a service."""
     return [record for one in context.command.get_params(context) if (record := one.get_help_record(context))]
 
 

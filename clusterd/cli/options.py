@@ -1,4 +1,4 @@
-"""Defines options that several commands share, as decorators. Their docstrings name the parameters that they set."""
+"""Defines decorators for options that several commands share. Each documents the parameter that it sets."""
 
 from __future__ import annotations
 
@@ -31,13 +31,16 @@ operation_id = click.option(
 
 
 def secret_file(name: str, what: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """Return the option `--NAME-file FILE`, which fills `NAME_file: str | None`."""
+    """Return a decorator that adds the option `--NAME-file FILE`. It sets the parameter `NAME_file: str | None`."""
     text = f"read {what} from FILE (`-` for stdin)"
     return click.option(f"--{name}-file", metavar="FILE", type=LOCAL_FILE, help=text)
 
 
 def links(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --link0 to --link7. The function receives them as `links`, in the form of `names.given_links`."""
+    """Add the options --link0 to --link7 to a command.
+
+    The command's parameter `links` maps each given link number to its address (see `names.given_links`).
+    """
     from clusterd.admin import names
 
     @functools.wraps(function)

@@ -19,10 +19,10 @@ def write(text: str | bytes, streaming: bool = False) -> None:
     """Write to standard output and flush.
 
     If writing fails, the output is discarded and the command continues, because it may be halfway through a change.
-    `final_status` reports the error at the end, unless the reader has simply exited, as in `| head`.
+    `final_status` reports the error at the end. It is not an error if the reading process has exited, as in `| head`.
 
-    streaming: True to raise an error instead, so that a command with endless output stops: BrokenPipeError if the
-               reader has exited, or OutputLost on any other error.
+    streaming: True to raise an exception instead, so that a command with endless output stops. The exception is
+               BrokenPipeError if the reading process has exited, and OutputLost for any other error.
     """
     try:
         if isinstance(text, bytes):
@@ -98,7 +98,7 @@ def write_stderr(text: str) -> None:
 def for_terminal(text: str) -> str:
     """Escape all control characters except newlines, tabs, text styles and the sequences that redraw a progress line.
 
-    Any field of an answer may come from a less privileged user. Other sequences can make a terminal type or copy text.
+    The text may come from a less privileged user, and other escape sequences could inject input or set the clipboard.
     """
     import re
 

@@ -15,18 +15,18 @@ _SECRETS = ("--token", "--code", "--password", "--passphrase")
 
 
 class UsageProblem(UsageError):  # noqa: N818  its text is printed for the user
-    """Raised for an invalid command line. Its hint is the command that prints the matching help.
+    """Raised for an invalid command line. Its hint is the command that prints the relevant help.
 
-    page: the help to print first, if the command is missing.
+    page: a help page to print before the error. It is set if the user did not name a subcommand.
     """
 
     page = ""
 
 
 def parse(arguments: list[str], ui: Terminal | None = None) -> click.Context:
-    """Parse the arguments after the program's name, and return the command's context. `ui` gets the global options.
+    """Parse the command-line arguments, and return the command's click context. Store the global options in `ui`.
 
-    Raises UsageProblem, or click's Exit after printing the help or the version.
+    Raises UsageProblem if the command line is invalid. Raises click's Exit after printing the help or the version.
     """
     context = click.Context(ROOT, info_name="clusterctl", obj=ui or Terminal())
     context.meta["arguments"] = arguments
@@ -43,7 +43,7 @@ def parse(arguments: list[str], ui: Terminal | None = None) -> click.Context:
 
 
 def _parse_into(context: click.Context, arguments: list[str]) -> list[str]:
-    """Store the values of one group or command in its context, and return the remaining arguments."""
+    """Parse the options and arguments of one group or command into its context. Return the remaining arguments."""
     try:
         return context.command.parse_args(context, list(arguments))
     except click.UsageError as error:
@@ -74,7 +74,10 @@ def _describe(context: click.Context, error: click.UsageError) -> str:
 
 
 def _no_command(context: click.Context, group: Group, word: str | None, rest: list[str]) -> UsageProblem:
-    """Return the error for a missing or unknown command, unless the group's help or the version was requested."""
+    """Return the error for a missing or unknown command.
+
+    If the user asked for the group's help or for the version, print that instead and raise click's Exit.
+    """
     for option in (VERSION, HELP):
         if option.callback and not set(option.opts).isdisjoint(rest):
             option.callback(context, option, True)

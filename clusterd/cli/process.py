@@ -29,11 +29,11 @@ def run_and_exit(main: Callable[[], int]) -> NoReturn:
 
 
 def _repair_standard_streams() -> None:
-    """Reopen closed standard streams, and escape characters that their encoding cannot represent.
+    """Reopen closed standard streams, and make the streams escape characters that they cannot encode.
 
-    If a stream stayed closed, the next file to be opened, such as the daemon's socket, would get that stream's file
-    descriptor. Output to a closed stream is discarded. If standard input is closed, `sys.stdin` remains None, so that
-    no command mistakes closed input for an empty file.
+    If a stream stayed closed, its file descriptor would go to the next file opened, such as the daemon's socket.
+    Output to a stream that was closed is discarded. If standard input was closed, `sys.stdin` remains None, so that no
+    command mistakes it for an empty file.
     """
     for number in range(3):
         try:

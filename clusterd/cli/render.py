@@ -138,7 +138,7 @@ def problems(rows: list[Problem]) -> Table:
 
 
 def _mode(answer: Status) -> list[tuple[str, object]]:
-    """Return the rows that describe a node that is in local mode, standalone or removed, or else no rows."""
+    """Return the `Mode` rows of the status if the node is in local mode, is standalone or was removed; else no rows."""
     cluster = answer["cluster"]
     if "Forced" in answer["quorum"]["flags"]:
         return [("Mode", Text("local mode: this node does not use the network or other nodes", BAD))]
@@ -153,7 +153,10 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
 
 
 def _token(answer: Status) -> list[tuple[str, str]]:
-    """Return a row with the token timeout and the programs that can fence nodes, or no rows if there are none."""
+    """Return a status row with the token timeout and the programs that can fence nodes.
+
+    Return no rows if there is no such program.
+    """
     token, programs = answer["ring"].get("token_s"), answer["cluster"].get("fencing")
     if not token or not programs:
         return []
@@ -177,7 +180,7 @@ def _unconfirmed(answer: Status) -> list[tuple[str, str]]:
 
 
 def nodes(rows: list[Node]) -> RenderableType:
-    """Return a table like that of `pvecm nodes`, with offline nodes too, and notes on nodes that cannot return yet."""
+    """Return a table of all nodes in the style of `pvecm nodes`, with notes on those that cannot rejoin yet."""
     table = new_table(
         ("Nodeid", "right"), ("Votes", "right"), ("Name", "left"), ("State", "left"), ("Addresses", "left")
     )
@@ -376,7 +379,10 @@ def bullet_list(lines: Iterable[str]) -> Table:
 
 
 def timeouts(title: str, rows: Iterable[tuple[str, float, str]]) -> Table:
-    """Return a table of timeouts. rows: (event, seconds, corosync.conf key that sets the timeout)."""
+    """Return a table of timeouts.
+
+    rows: tuples of (event, seconds, the corosync.conf key that sets the timeout).
+    """
     table = new_table((title, "left"), ("At most", "right"), ("Set by", "left"))
     for event, seconds, key in rows:
         table.add_row(event, f"{seconds:.2f} s", key)
@@ -428,7 +434,7 @@ def _store_state(store: StoreInfo) -> Text:
 def _removed_voters(answer: Status) -> list[tuple[str, object]]:
     """Return a hint if removed nodes still count toward the store's majority.
 
-    That is the case if the store's kind is `narrow` although all nodes are online.
+    This is the case if all nodes are online, yet the store operates without a majority (its kind is `narrow`).
     """
     if answer["store"]["kind"] != "narrow" or not all(node["online"] for node in answer["nodes"]):
         return []

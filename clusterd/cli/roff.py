@@ -40,7 +40,7 @@ class Page:
         self._lines += [".PP", f".B {escape(usage)}"]
 
     def entry(self, term: str, *texts: str) -> None:
-        """Add a term and its description, one paragraph per text."""
+        """Add a term and its description. Each string in `texts` becomes one paragraph."""
         self._lines += [".TP", f".B {escape(term)}"]
         for number, text in enumerate(text for text in texts if text):
             if number:

@@ -17,7 +17,8 @@ To add a command, write a typed function in the folder of its topic, and add a l
         ui.print_answer(result, lambda: "text for people")
 
 Every option with a value needs a `metavar`. A command returns its exit status, or None for 0, and raises ClientError
-if it fails. Another package adds a Group through the entry point `clusterd.commands`. Models: status/status.py.
+if it fails. Other packages can add a Group through the entry point `clusterd.commands`. For good examples of commands,
+see status/status.py.
 """
 
 from __future__ import annotations
@@ -196,7 +197,10 @@ ALIASES = {
 
 class _Root(Group):
     def all_members(self) -> Mapping[str, str | Group]:
-        """Add the groups of other packages. The built-in commands run without this search."""
+        """Return all top-level commands, including those that other packages provide through entry points.
+
+        Running a built-in command does not require this lookup.
+        """
         return self.members | extensions.entry_points("commands")
 
 

@@ -39,7 +39,8 @@ def _check_length(secret: str) -> str:
 def prompt_secret(prompt: str, instead: str) -> str:
     """Prompt for a secret without echoing it.
 
-    instead: the command to suggest if there is no terminal. Its next argument is a file with the secret.
+    instead: a command that reads the secret from a file. If there is no terminal, the error's hint suggests this
+             command, followed by `FILE`.
     Raises UsageError if the secret is too long or if there is no terminal.
     """
     import getpass
@@ -51,9 +52,9 @@ def prompt_secret(prompt: str, instead: str) -> str:
 
 
 def read_code(path: str | None, prompt: str = "") -> str:
-    """Return the code of a second factor: from the next line of a file or, if `path` is None, from the terminal.
+    """Read a TOTP code from the next line of a file or, if `path` is None, from the terminal.
 
-    Raises UsageError if it does not have six digits.
+    Raises UsageError if the code does not have six digits.
     """
     code = "".join((prompt_secret(prompt, "") if path is None else read_secret(path)).split())
     if not (len(code) == 6 and code.isascii() and code.isdigit()):
@@ -62,7 +63,7 @@ def read_code(path: str | None, prompt: str = "") -> str:
 
 
 def prompt_new_secret(prompt: str, instead: str = "clusterctl password --password-file") -> str:
-    """Prompt for a new secret and its repetition until they match. Return "" if the first input is empty.
+    """Prompt for a new secret twice, and repeat until both inputs match. Return "" if the first input is empty.
 
     instead: see `prompt_secret`.
     """

@@ -52,7 +52,7 @@ _DRASTIC = {
 def suggest(word: str, known: Iterable[str]) -> str | None:
     """Return the known word that the user probably meant, or None.
 
-    A word with the same meaning comes first, then one that starts with the typed word, then one with similar spelling.
+    Prefer a synonym, then a word that starts with the typed text, and then a word with similar spelling.
     """
     known = list(known)
     for name in known:

@@ -77,7 +77,10 @@ class Terminal:
         return lab.socket(ident)
 
     def stopped_node(self) -> StoppedNode | None:
-        """Return a StoppedNode for inspecting the selected node's files, or None if they are unknown or missing."""
+        """Return a StoppedNode for inspecting the files of the selected node.
+
+        Return None if those files do not exist or their location is unknown.
+        """
         own = not self.socket_path and "CLUSTERD_SOCKET" not in os.environ and not is_missing(STATE_DIRECTORY)
         if not own and not self.node:
             return None

@@ -22,8 +22,10 @@ _COMPLETION_TIMEOUT = 0.5  # seconds to wait for the daemon
 class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
     """The type of an argument or an option.
 
-    parse:    converts the given text, or a default that is a string. Raises ValueError with a reason: "expected ...".
-    complete: takes the Terminal and the text typed so far, and returns candidates, which are then filtered by prefix.
+    parse:    converts the user's text, or a default value that is a string. If the text is invalid, it raises
+              ValueError with a message of the form "expected ...".
+    complete: takes the Terminal and the text typed so far, and returns possible completions. Those that do not start
+              with the typed text are dropped.
     """
 
     name = "value"
@@ -54,7 +56,7 @@ class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
 
 
 def number(low: int, high: int) -> Value:
-    """Return the type of whole numbers from `low` to `high`."""
+    """Return a parameter type that accepts integers from `low` to `high`."""
 
     def parse(text: str) -> int:
         if not (text.isascii() and text.isdigit() and low <= int(text) <= high):
@@ -65,7 +67,7 @@ def number(low: int, high: int) -> Value:
 
 
 def one_of(*words: str) -> Value:
-    """Return the type that accepts only these words."""
+    """Return a parameter type that accepts only the given words."""
 
     def parse(text: str) -> str:
         if text not in words:

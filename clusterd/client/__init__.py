@@ -49,9 +49,9 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Any:
-    """Import a client on first use.
+    """Import a client class on first use.
 
-    Only the clients need msgpack, and asyncio takes longer to load than everything else here.
+    This keeps the package quick to import: only the client classes need msgpack, and asyncio is the slowest import.
     """
     if name == "AsyncClient":
         from clusterd.client.aio import AsyncClient

@@ -40,13 +40,13 @@ _MEASURING = 60.0  # extra seconds for measurements, because only a few paths ar
 class AsyncClient(AsyncCalls):
     """A client for the daemon on this host. Supports concurrent calls in one event loop.
 
-    path:       the daemon's socket.
+    path:       the path of the daemon's socket.
     timeout:    seconds to wait for the response to a read-only call.
-    name:       the program's name, sent to the daemon.
-    credential: a session ticket or API token of a user for whom this program acts, with that user's permissions; "" if
-                it acts for itself.
-    origin:     that user's address, or the login name of the user who ran sudo, for the audit log. The daemon accepts
-                it only from root and clusterd's services.
+    name:       the program's name, which is sent to the daemon.
+    credential: a user's session ticket or API token, or "". If given, the client has that user's permissions.
+    origin:     for the audit log, either that user's address or the name of the user who ran sudo. The daemon accepts
+                this value only from root and from clusterd's services.
+
     Every method may raise a ClientError. NoDaemon means that nothing was changed. See errors.py for the other errors.
     """
 
@@ -59,7 +59,7 @@ class AsyncClient(AsyncCalls):
         return cast("responses.Status", await self._query("status"))
 
     async def quorum(self) -> responses.Quorum:
-        """Return the current quorum verdict. It is valid for `lease_s` seconds."""
+        """Return whether this node has quorum, and why. The result is valid for `lease_s` seconds."""
         return cast("responses.Quorum", await self._query("quorum"))
 
     async def qdevice(self) -> device.DeviceStatus:
@@ -77,9 +77,9 @@ class AsyncClient(AsyncCalls):
         return cast("cluster.ConfigText", await self._query("config_text"))
 
     async def watch_quorum(self) -> AsyncIterator[responses.Quorum]:
-        """Yield the current quorum verdict, then each new one.
+        """Yield the current quorum state, then every change to it.
 
-        Raises NoDaemon if the daemon exits. From then on the verdict is unknown: treat the node as not quorate.
+        Raises NoDaemon if the daemon exits. From then on the state is unknown: treat the node as not quorate.
         """
         while True:
             try:
@@ -111,16 +111,20 @@ class AsyncClient(AsyncCalls):
         )
 
     async def reload(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
-        """Apply this node's configuration file on all nodes. Raises ConfigRefused with all problems."""
+        """Apply this node's configuration file on all nodes.
+
+        Raises ConfigRefused if the configuration is rejected. The error lists all problems.
+        """
         return cast("cluster.Reloaded", await self._change("reload", dry_run_argument(dry_run), timeout))
 
     async def configure(
         self, text: str, version: int, *, dry_run: bool = False, timeout: float = CHANGE_TIMEOUT
     ) -> cluster.Reloaded:
-        """Apply this corosync.conf on all nodes.
+        """Apply `text` as the new corosync.conf on all nodes.
 
         version: the version of the configuration on which the text is based (see `config_text`).
-        Raises Conflict if another configuration has become active in the meantime, or ConfigRefused with all problems.
+        Raises Conflict if another configuration has become active in the meantime.
+        Raises ConfigRefused if the text is rejected. The error lists all problems.
         """
         arguments = {"text": text, "version": version, "dry_run": dry_run}
         return cast("cluster.Reloaded", await self._change("configure", arguments, timeout))
@@ -138,15 +142,20 @@ class AsyncClient(AsyncCalls):
         return cast("cluster.Reloaded", await self._change("key_rotate", dry_run_argument(dry_run), timeout))
 
     async def recovery(self) -> recovery_types.Recovery:
-        """Return the remaining members and tree of a cluster without a majority, for review before `recover`."""
+        """Describe the members and data that remain after the cluster has lost its majority.
+
+        Review the result before passing it to `recover`.
+        """
         return cast("recovery_types.Recovery", await self._query("recovery"))
 
     async def recover(
         self, seen: recovery_types.Recovery, who: str = "", timeout: float = 120.0
     ) -> recovery_types.Recovered:
-        """Continue permanently with only the members and the tree in `seen`, the result of `recovery`.
+        """Recover a cluster that has lost its majority, permanently keeping only the surviving members and data.
 
-        who: used only by daemons of 0.3.0, for the cluster log. Later ones identify the caller.
+        seen: the result of `recovery`, which lists those members and the revision of the tree.
+        who:  the operator's name, for the cluster log. Only version 0.3.0 of the daemon uses it; later versions
+              identify the caller themselves.
         """
         arguments = {"members": seen["members"], "revision": seen["revision"], "who": who}
         return cast("recovery_types.Recovered", await self._change("recover", arguments, timeout))
@@ -156,7 +165,7 @@ class AsyncClient(AsyncCalls):
         return cast("responses.Verification", await self._query("verify_store", {}, timeout))
 
     async def set_cuts(self, cuts: list[responses.Cut]) -> None:
-        """Drop datagrams on exactly these paths from now on. Requires a daemon started with --lab."""
+        """Simulate network failures on these paths, and restore all others. Requires a daemon started with --lab."""
         await self._query("lab_cuts", {"cuts": cuts})
 
     # requests from joining hosts, forwarded by the web service (fields: clusterd/control/requests/joining.py)
@@ -178,11 +187,11 @@ class AsyncClient(AsyncCalls):
         return cast("cluster.WebIdentity", await self._query("web_identity"))
 
     async def programs(self) -> Programs:
-        """Return the programs for corosync and pmxcfs that are connected, and those that were refused."""
+        """Return the corosync and pmxcfs client programs that are connected to this node or were refused by it."""
         return cast("Programs", await self._query("programs"))
 
     async def qdevice_check(self, host: str, port: int) -> device.ArbiterPaths:
-        """Connect to an arbiter from every member, and return the round trip of each."""
+        """Test the connection from every member to an arbiter, and return each member's round-trip time."""
         return cast("device.ArbiterPaths", await self._query("qdevice_check", {"host": host, "port": port}, 15.0))
 
     # network measurements from the daemon's own ports
@@ -202,9 +211,10 @@ class AsyncClient(AsyncCalls):
         return cast("network.Probes", await self._query("probe", arguments, _MEASURING + 10 * seconds))
 
     async def probe_listen(self, secret: bytes, seconds: float, *, once: bool = False) -> network.ProbesHeard:
-        """Answer probes signed with `secret` for `seconds`, and return their senders.
+        """Answer network probes for the given number of seconds, and return the hosts that sent them.
 
-        once: True to stop when the first measurement has ended.
+        secret: only probes signed with this secret are answered.
+        once:   True to stop when the first measurement has ended.
         """
         arguments = {"secret": secret, "seconds": seconds, "once": once}
         return cast("network.ProbesHeard", await self._query("probe_listen", arguments, _MEASURING + seconds))
@@ -214,7 +224,10 @@ class AsyncClient(AsyncCalls):
     async def put(
         self, path: str, data: bytes, *, timeout: float = WRITE_TIMEOUT, operation_id: str | None = None
     ) -> file_types.Written:
-        """Write a whole file to an existing directory. On return, the nodes in `durable_on` have it on disk."""
+        """Create or replace a file. Its parent directory must exist.
+
+        The result's `durable_on` lists the nodes that have stored the file on disk.
+        """
         return cast(
             "file_types.Written", await self._write("fs_put", {"path": path, "data": data}, timeout, operation_id)
         )
@@ -222,9 +235,10 @@ class AsyncClient(AsyncCalls):
     async def cas(
         self, path: str, data: bytes, revision: int, *, timeout: float = WRITE_TIMEOUT, operation_id: str | None = None
     ) -> file_types.Written:
-        """Write a whole file if it has the expected revision. Raises Conflict with the current revision.
+        """Write a whole file, but only if it has the expected revision (compare-and-set).
 
         revision: the expected revision, or 0 if the file must not exist.
+        Raises Conflict if the revision differs. The error contains the current revision.
         """
         arguments = {"path": path, "data": data, "revision": revision}
         return cast("file_types.Written", await self._write("fs_cas", arguments, timeout, operation_id))
@@ -290,11 +304,15 @@ class AsyncClient(AsyncCalls):
     async def follow(
         self, known: Mapping[str, Any] | None = None, *, timeout: float | None = _FIRST_TREE
     ) -> AsyncGenerator[file_types.FollowEvent, None]:
-        """Yield the whole tree, then each change, so callers can keep a copy (see server/handlers/tree_stream.py).
+        """Yield the whole tree and then every change, so that the caller can maintain a copy.
+
+        The events are described in server/handlers/tree_stream.py. A `mark` event means that the copy is complete up to
+        a certain revision. Only root and the daemon's user may call this method.
 
         known:   the last `mark` event of an earlier connection, to resume from that revision.
-        timeout: seconds to wait for each event until the first `mark`, or None. A damaged store sends no events.
-        Only root and the daemon's user may call this. Raises Timeout, or NoDaemon if the daemon exits.
+        timeout: seconds to wait for each event, or None for no limit. It applies only until the first `mark`.
+        Raises Timeout if no event arrives in time, as happens with a damaged store.
+        Raises NoDaemon if the daemon exits.
         """
         async with contextlib.aclosing(self._stream("fs_follow", {"known": known}, limit=lambda: timeout)) as events:
             async for event in events:
@@ -394,7 +412,10 @@ class AsyncClient(AsyncCalls):
         return cast("file_types.Discarded", await self._query("fs_discarded"))
 
     async def read_discarded(self, ident: str, path: str = "") -> file_types.Quarantined:
-        """Return the files of a quarantined item, or the content of the file at `path`. For administrators only."""
+        """Return the files in one item of quarantined data, or the content of one file if `path` is given.
+
+        Only administrators may call this method.
+        """
         arguments = {"id": ident, "path": path}
         return cast("file_types.Quarantined", await self._query("fs_discarded_read", arguments, _QUARANTINE))
 
@@ -405,12 +426,12 @@ class AsyncClient(AsyncCalls):
     # users of the web interface
 
     async def log_in(self, address: str, user: str, secret: str, code: str = "") -> cluster.LoggedIn:
-        """Return a session ticket. Only the web service and administrators may call this.
+        """Log in a user and return a session ticket. Only the web service and administrators may call this method.
 
         address: the address from which the user connected.
         user:    the user's name, or "" if the secret comes from a one-time link.
-        code:    from the user's second factor, if they have one.
-        Raises Denied for a wrong secret, or after too many of them.
+        code:    the current TOTP code, if the user has a second factor.
+        Raises Denied if the secret is wrong, or after too many failed attempts.
         """
         arguments = {"address": address, "user": user, "secret": secret, **({"code": code} if code else {})}
         return cast("cluster.LoggedIn", await self._query("web_login", arguments))
@@ -430,7 +451,10 @@ class AsyncClient(AsyncCalls):
         return cast("cluster.LoggedIn", await self._query("web_renew", {"ticket": ticket}))
 
     async def end_session(self, ticket: str, address: str = "") -> cluster.LoggedOut:
-        """End a ticket's session on all connected nodes. address: the browser's address, for the audit log."""
+        """End a ticket's session on all connected nodes.
+
+        address: the browser's address, for the audit log.
+        """
         arguments = {"ticket": ticket, "address": address} if address else {"ticket": ticket}
         return cast("cluster.LoggedOut", await self._query("web_logout", arguments))
 
@@ -536,9 +560,10 @@ class AsyncClient(AsyncCalls):
     async def release_lease(
         self, name: str, *, timeout: float = WRITE_TIMEOUT, operation_id: str | None = None
     ) -> responses.LeaseReleased:
-        """Take a lease away from its holder, which can be on any node. Return the former holder and the queue.
+        """Revoke a lease, whichever node its holder is on. Return the former holder and the queue of waiting processes.
 
-        The holder is None if this operation had already been carried out. Raises NotFound if the lease is not held.
+        The holder is None if an earlier attempt has already carried out this operation.
+        Raises NotFound if the lease is not held.
         """
         return cast(
             "responses.LeaseReleased", await self._write("lease_release", {"name": name}, timeout, operation_id)
@@ -559,10 +584,10 @@ class AsyncClient(AsyncCalls):
     async def send_group(
         self, group: str, messages: Sequence[bytes], *, timeout: float = WRITE_TIMEOUT
     ) -> responses.Sent:
-        """Send up to 1000 messages, at most 1 MiB in total, to a group that this process has joined. Keeps their order.
+        """Send messages, in order, to a group that this process has joined.
 
-        Waits until the ring has room. If only some of the messages were sent, raises OutcomeUnknown with their number
-        in `sent`.
+        One call can send up to 1000 messages with a total size of at most 1 MiB. It waits until the ring has room.
+        Raises OutcomeUnknown if only some of the messages were sent. The error's `sent` gives the count.
         """
         return cast("responses.Sent", await self._change("group_send", {"group": group, "messages": messages}, timeout))
 

@@ -74,10 +74,12 @@ class AsyncConnection:
             return True
 
     async def exchange(self, operation: str, arguments: Mapping[str, Any], deadline: float) -> Any:
-        """Return the result of one call.
+        """Send one request and return its result.
 
-        deadline: seconds on the monotonic clock.
-        Raises the error in the answer, NotClusterd or OSError (TimeoutError at the deadline).
+        deadline: a time on the monotonic clock, in seconds.
+
+        If the response contains an error, that error is raised. Raises NotClusterd if the response is malformed,
+        TimeoutError at the deadline, and another OSError if the connection fails.
         """
         if self._writer.is_closing():
             raise ConnectionResetError("the daemon closed the connection")
@@ -93,7 +95,10 @@ class AsyncConnection:
             self._answers.pop(ident, None)
 
     async def request(self, operation: str, arguments: Mapping[str, Any], deadline: float) -> int:
-        """Send a request and return its id. Raises OSError (TimeoutError at the deadline)."""
+        """Send a request and return its id.
+
+        Raises TimeoutError at the deadline, and another OSError if the connection fails.
+        """
         ident, data = self._protocol.request(operation, arguments)
         async with asyncio.timeout(deadline - time.monotonic()):
             await self._send(data)
@@ -112,7 +117,10 @@ class AsyncConnection:
         return message
 
     async def cancel(self, ident: int, deadline: float) -> None:
-        """End a subscription and wait for the daemon's confirmation. Raises OSError (TimeoutError at the deadline)."""
+        """End a subscription and wait for the daemon's confirmation.
+
+        Raises TimeoutError at the deadline, and another OSError if the connection fails.
+        """
         async with asyncio.timeout(deadline - time.monotonic()):
             await self._send(self._protocol.cancel(ident))
             while "end" not in await self.receive():

@@ -1,5 +1,5 @@
 # Generated from aiocalls.py: change that file, then run .venv/bin/python -m compile.unasync
-"""Makes the blocking client's calls: connects, reconnects, repeats what may be repeated, and reads streams."""
+"""Carries out the blocking client's calls: connects, reconnects, retries where that is safe, and reads streams."""
 
 from __future__ import annotations
 
@@ -57,7 +57,10 @@ class Calls:
         return connection.hello
 
     def new_operation_id(self, timeout: float | None = None) -> str:
-        """Return an id for one write. A program that stores the id can repeat or query the write after a crash."""
+        """Return a new operation id for one write.
+
+        A program that saves the id can use it after a crash to retry the write or to look up its outcome.
+        """
         with self._refreshing:
             hello = self.connect()
             now = time.monotonic()
@@ -76,7 +79,7 @@ class Calls:
             return self._connection
 
     def _query(self, operation: str, arguments: Mapping[str, Any] | None = None, timeout: float | None = None) -> Any:
-        """Make a call that may be repeated. If an existing connection turns out to be dead, retry on a new one."""
+        """Make a call that is safe to repeat. If an existing connection turns out to be dead, retry on a new one."""
         seconds = self.timeout if timeout is None else timeout
         deadline = time.monotonic() + seconds
         while True:
@@ -91,7 +94,10 @@ class Calls:
                     raise protocol.connection_error(self.path, error) from None
 
     def _write(self, operation: str, arguments: Mapping[str, Any], timeout: float, operation_id: str | None) -> Any:
-        """Make a change with an operation id. If a generated id is no longer usable, retry with a new one."""
+        """Send a write request with an operation id, and generate the id if the caller gave none.
+
+        If the daemon reports that a generated id is no longer usable, retry with a new id.
+        """
         if operation_id is not None:
             return self._repeat(operation, {**arguments, "operation_id": operation_id}, timeout)
         deadline = time.monotonic() + timeout
@@ -108,10 +114,13 @@ class Calls:
                 hello.discard_log_index()
 
     def _repeat(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
-        """Make a change with the caller's operation id, which an earlier attempt may have used.
+        """Send a write request with the caller's operation id, which an earlier attempt may have used.
 
-        If the node refuses only this attempt, retry until the timeout, then raise OutcomeUnknown. An id without a log
-        index was made up by the caller and is usually new, so its refusal is raised at once.
+        If the daemon refuses the request temporarily, the earlier attempt may still have succeeded. Therefore retry
+        until the timeout, and then raise OutcomeUnknown.
+
+        Generated ids end with a log index. An id without one was made up by the caller and is probably new. For such an
+        id, raise the daemon's error at once.
         """
         ident, deadline, left = arguments["operation_id"], time.monotonic() + timeout, timeout
         is_new, self._unused_id = ident == self._unused_id, ""
@@ -134,8 +143,8 @@ class Calls:
     def _change(self, operation: str, arguments: Mapping[str, Any], timeout: float) -> Any:
         """Make a call that must not be repeated automatically.
 
-        The call is sent only after the daemon's greeting has arrived, so NoDaemon proves that nothing was changed.
-        Raises OutcomeUnknown if no valid answer follows.
+        The request is sent only after the daemon's greeting has arrived, so NoDaemon proves that nothing was changed.
+        Raises OutcomeUnknown if no valid response to the request arrives.
         """
         deadline = time.monotonic() + timeout + GRACE
         connection = self._connect()
@@ -166,11 +175,13 @@ class Calls:
         farewell: bool = False,
         limit: protocol.Limit = lambda: None,
     ) -> Generator[Mapping[str, Any], None, None]:
-        """Yield the events of one subscription, which has its own connection.
+        """Open a separate connection for one subscription, and yield its events.
 
-        farewell: when the caller stops reading, cancel the subscription and wait until the daemon confirms it.
-        limit:    returns the seconds within which the next event must arrive, or None.
-        Raises Missed, NoDaemon, Timeout after `limit`, or the daemon's error if it refuses the subscription.
+        farewell: True to cancel the subscription when the caller stops reading, and wait for the daemon's confirmation.
+        limit:    a function that returns the seconds to wait for the next event, or None for no limit.
+
+        Raises Missed if events were dropped, NoDaemon if the connection is lost, and Timeout if `limit` is exceeded.
+        If the daemon refuses the subscription, its error is raised.
         """
         connection = Connection.open(self.path, self.name, self.timeout, self.credential, self.origin)
         subscribed = False

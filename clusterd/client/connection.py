@@ -64,11 +64,13 @@ class Connection:
         return dead
 
     def exchange(self, operation: str, arguments: Mapping[str, Any], deadline: float) -> Any:
-        """Return the result of one call.
+        """Send one request and return its result.
 
-        deadline: seconds on the monotonic clock.
-        Raises the error in the answer, NotClusterd or OSError (TimeoutError at the deadline). After NotClusterd or
-        OSError the connection is closed, because its next message might belong to this call.
+        deadline: a time on the monotonic clock, in seconds.
+
+        If the response contains an error, that error is raised. Raises NotClusterd if the response is malformed,
+        TimeoutError at the deadline, and another OSError if the connection fails. In these three cases the connection
+        is closed, because a late response to this request might still arrive on it.
         """
         try:
             ident = self.request(operation, arguments, deadline)
@@ -80,7 +82,10 @@ class Connection:
             raise
 
     def request(self, operation: str, arguments: Mapping[str, Any], deadline: float) -> int:
-        """Send a request and return its id. Raises OSError (TimeoutError at the deadline)."""
+        """Send a request and return its id.
+
+        Raises TimeoutError at the deadline, and another OSError if the connection fails.
+        """
         ident, data = self._protocol.request(operation, arguments)
         self._limit(deadline)
         self._sock.sendall(data)
@@ -107,7 +112,10 @@ class Connection:
         return message
 
     def cancel(self, ident: int, deadline: float) -> None:
-        """End a subscription and wait for the daemon's confirmation. Raises OSError (TimeoutError at the deadline)."""
+        """End a subscription and wait for the daemon's confirmation.
+
+        Raises TimeoutError at the deadline, and another OSError if the connection fails.
+        """
         self._limit(deadline)
         self._sock.sendall(self._protocol.cancel(ident))
         while "end" not in self.receive(deadline):

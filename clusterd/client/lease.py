@@ -26,7 +26,10 @@ DAEMON_GONE = "this node's daemon has exited"
 
 
 def wait_timeout(wait: float | None) -> float | None:
-    """Return the seconds to wait for a lease, or None. Even a request that does not queue must wait for its write."""
+    """Return the timeout in seconds for acquiring a lease, or None for no limit.
+
+    The timeout is positive even if `wait` is 0, because writing the request to the store takes time.
+    """
     return protocol.WRITE_TIMEOUT + protocol.GRACE if wait == 0 else wait
 
 
@@ -44,11 +47,14 @@ class Grant:
 
     @property
     def condition(self) -> dict[str, int]:
-        """A condition that makes `transaction` raise Conflict if another process has since held the lease."""
+        """A condition to pass to `transaction`. The transaction raises Conflict if the lease has changed hands."""
         return {f"{LEASES}/{self.name}": self.token}
 
     def on_event(self, event: Mapping[str, Any]) -> str:
-        """Return the reason if the event ends the lease, else "". Raises the daemon's error if the lease is refused."""
+        """Process an event about this lease. Return the reason if the lease was lost, otherwise "".
+
+        Raises the daemon's error if the lease was refused.
+        """
         state = event.get("state")
         if state == "refused":
             raise from_wire(event["error"])
@@ -88,7 +94,8 @@ class Lease(Grant):
     def acquire(self) -> None:
         """Wait until the lease is held.
 
-        Raises Timeout, NoQuorum, NoDaemon, or Conflict if another process holds the lease and `wait` is 0.
+        Raises Conflict if another process holds the lease and `wait` is 0, and Timeout if the wait expires.
+        Raises NoQuorum if there is no quorum, and NoDaemon if the daemon cannot be reached.
         """
         self.release()
         self._lost, self.token, self.before = "", 0, 0

@@ -48,11 +48,11 @@ class Hello:
     """A greeting from the daemon: its version, node and cluster, and this user's rights.
 
     may:         the rights granted to this user: any of "read", "write", "lab" and "web".
-    user:        the name of the web interface's user for whom this program acts; "" if it acts for itself.
-    piece_bytes: size of the pieces in which large files are sent, or 0 for an older daemon, which expects each file in
-                 a single request.
-    log_index:   the daemon's position in its log at `as_of`, or None for an older daemon, which does not report it.
-    as_of:       time of `log_index`, in seconds on the caller's monotonic clock.
+    user:        the name of the web user on whose behalf this program acts, or "".
+    piece_bytes: the chunk size for sending large files. It is 0 for an older daemon, which expects each file in a
+                 single request.
+    log_index:   the daemon's position in the store's log, or None for an older daemon, which does not report it.
+    as_of:       the time at which `log_index` was current, in seconds on the caller's monotonic clock.
     """
 
     __slots__ = (
@@ -94,9 +94,9 @@ class Hello:
         self.as_of = now
 
     def log_index_is_old(self, now: float) -> bool:
-        """Return True if `ping` should be called before the next operation id is generated.
+        """Return True if the log index should be refreshed with `ping` before the next operation id is generated.
 
-        An id generated with an old index is safe, but expires earlier.
+        An id that contains an old log index is still safe to use, but expires earlier.
         """
         return self.log_index is not None and now - self.as_of > FRESH
 
@@ -109,16 +109,19 @@ class Hello:
         self.as_of = -math.inf
 
     def new_operation_id(self) -> str:
-        """Return 32 random hex digits, a dash and the log index in hex.
+        """Return a new operation id: 32 random hex digits, a dash and the current log index in hex.
 
-        The index makes it safe to repeat the operation at any time: the daemon refuses the id once the outcome may have
-        been forgotten.
+        The log index shows the daemon how old the id is. The daemon refuses the id once the operation's outcome may no
+        longer be stored. It is therefore safe to repeat the operation at any time.
         """
         place = "" if self.log_index is None else f"-{self.log_index:x}"
         return f"{os.urandom(16).hex()}{place}"
 
     def check_change(self, arguments: Mapping[str, Any]) -> None:
-        """Raise Denied or LimitExceeded for a change that the daemon would refuse only after receiving all of it."""
+        """Check a write request before sending it, to avoid an upload that the daemon would refuse.
+
+        Raises Denied if the user may not make changes, and LimitExceeded if the request is too large.
+        """
         if "write" not in self.may and "web" not in self.may:  # the web service's requests are checked by the daemon
             if self.user:
                 text = f"{self.user} may not change this cluster"
@@ -155,7 +158,7 @@ class ClientProtocol:
         self.piece_bytes = 0
 
     def hello(self, client: str, credential: str = "", origin: str = "") -> bytes:
-        """Return the greeting. credential, origin: see `AsyncClient`."""
+        """Encode the client's greeting. See `AsyncClient` for `credential` and `origin`."""
         given = {key: value for key, value in (("credential", credential), ("origin", origin)) if value}
         return frames.pack({"hello": PROTOCOL, "client": client, **given})
 
@@ -191,9 +194,9 @@ class ClientProtocol:
 
 
 def _split_content(operation: str, arguments: Mapping[str, Any], size: int) -> tuple[list[bytes], Mapping[str, Any]]:
-    """Return large file content as frames of `size` bytes, and the other arguments (see clusterd/control/frames.py).
+    """Split large file content into frames of `size` bytes. Return the frames and the arguments without the content.
 
-    Content that fits into one frame stays in the arguments.
+    Content that fits into one frame stays in the arguments. See clusterd/control/frames.py.
     """
     parts = arguments.get("parts", ())
     alone = len(parts) == 1 and parts[0].get("op") == "put"
@@ -216,7 +219,11 @@ def result_of(message: Mapping[str, Any]) -> Any:
 
 
 def event_of(message: Mapping[str, Any], node: int) -> Mapping[str, Any]:
-    """Return the event in a subscription's message. Raises Missed, or Denied or NoDaemon if the stream has ended."""
+    """Return the event in a subscription's message.
+
+    Raises Missed if the daemon has dropped events. If the daemon has ended the subscription, raises the error that it
+    sent (such as Denied), or NoDaemon if it sent none.
+    """
     event = message.get("event")
     if isinstance(reason := message.get("end"), dict):
         raise from_wire(reason)

@@ -1,10 +1,10 @@
-"""Lengthens the token timeout when a program connects that can fence nodes, such as Pacemaker.
+"""Raises the token timeout when a program that can fence nodes, such as Pacemaker, connects.
 
-clusterd excludes a silent node after 0.6 s by default, so that the other nodes continue quickly. A program that fences
-restarts each node that was excluded, even if the node had only paused for a second. clusterd therefore switches to
-corosync's default timeouts, so that such a program restarts no more nodes than it would on corosync.
+By default, clusterd excludes an unresponsive node after 0.6 s, so that the other nodes can continue quickly. A fencing
+program reboots every excluded node, even one that only paused for a second. clusterd therefore switches to corosync's
+default timeouts, so that nodes are fenced no more often than with corosync.
 
-The timeouts are set by an ordinary change to corosync.conf. An administrator's `totem.token` is never replaced.
+The timeouts are set by an ordinary change to corosync.conf. A `totem.token` set by an administrator is never replaced.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ _PROGRAMS = {
 
 
 class FencingPrograms:
-    """Tracks the local programs that can fence nodes. The service cpg reports the groups that programs join."""
+    """Tracks the local programs that can fence nodes.
+
+    They are recognized by the process groups that they join, which the `cpg` service reports to this class.
+    """
 
     def __init__(self, node: Node, handlers: NodeHandlers, log: Log) -> None:
         self._node = node
@@ -46,7 +49,7 @@ class FencingPrograms:
         self._refusal = ""
 
     def on_join(self, group: bytes) -> None:
-        """Handle a local program that has joined a process group."""
+        """Start enforcing the longer token timeout if a local program has joined a fencing program's process group."""
         if name := _PROGRAMS.get(group.rstrip(b"\0")):
             self._joined[name] += 1
             self._report()
@@ -54,7 +57,10 @@ class FencingPrograms:
                 self._task = log_failure(asyncio.get_running_loop().create_task(self._watch()))
 
     def on_leave(self, group: bytes) -> None:
-        """Handle a local program that has left a process group, or ended."""
+        """Handle a local program that has left a process group or exited.
+
+        When the last fencing program is gone, stop enforcing the longer token timeout.
+        """
         if name := _PROGRAMS.get(group.rstrip(b"\0")):
             self._joined[name] -= 1
             self._report()
@@ -66,14 +72,14 @@ class FencingPrograms:
         self._handlers.views.problems.fencing = tuple(sorted(+self._joined))
 
     async def _watch(self) -> None:
-        """Set the timeouts whenever the configuration lacks them, for example because a change was rolled back."""
+        """Set the longer token timeout whenever the configuration lacks one, for example after a rollback."""
         while True:
             if not _has_token(self._node.active_config.config.flat):
                 await self._set_token()
             await asyncio.sleep(CHECK_INTERVAL)
 
     async def _set_token(self) -> None:
-        """Set the timeouts on all members. If that is impossible now, log the reason once."""
+        """Set corosync's default timeouts on all members. If that is currently impossible, log the reason once."""
         admin = self._handlers.admin
         names = join_names(sorted(+self._joined))
         try:

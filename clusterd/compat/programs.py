@@ -33,10 +33,10 @@ UIDGID_DIRECTORY = "/etc/corosync/uidgid.d"
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """A program that was refused or disconnected.
+    """A record of a program that was refused or disconnected.
 
-    time:    seconds since 1970.
-    outcome: refused or disconnected.
+    time:    when it happened, as Unix time.
+    outcome: `refused` or `disconnected`.
     denied:  True if the cause is a missing permission.
     """
 
@@ -50,7 +50,7 @@ class Refusal:
 
     @property
     def fix(self) -> str | None:
-        """The command that admits the program, if there is one."""
+        """A shell command that grants access to the program's user, or None if that would not help."""
         if not self.denied or self.service not in SERVICES["corosync"]:
             return None
         user = self.credentials.uid
@@ -140,7 +140,7 @@ class CompatServices:
 
     @property
     def in_ring(self) -> bool:
-        """True while a ring is active. Until then, services refuse programs with EAGAIN."""
+        """True while a ring is active. At other times, the services refuse new programs with EAGAIN."""
         return self._verdict is not None
 
     def check_access(self, credentials: Credentials) -> int:
@@ -153,12 +153,15 @@ class CompatServices:
     def may_control(self, credentials: Credentials) -> bool:
         """Return True if a program may change votes and keys, reload the configuration and stop nodes.
 
-        As on the local socket, a user who is admitted only through corosync.conf does not have this right.
+        Access granted only through corosync.conf does not include this right. The local socket follows the same rule.
         """
         return 0 in (credentials.uid, credentials.gid) or any(one.trusts(credentials) for one in self._access_rules)
 
     def record_change(self, client: Client, text: str) -> None:
-        """Record what a program has changed. text: starts with a verb in the past tense."""
+        """Record a change that a program has made.
+
+        text: a description of the change, starting with a verb in the past tense.
+        """
         found = client.credentials
         self._record(Peer(found.pid, found.uid, found.gid), "change", f"{text}, with {client.name}")
 
@@ -170,7 +173,10 @@ class CompatServices:
         return not is_reserved_group(name) or self.may_control(credentials)
 
     def load(self, program: str) -> None:
-        """Import the service modules for `program` (corosync or pve2). May run in another thread and raise anything."""
+        """Import the service modules for `program` (corosync or pve2).
+
+        This can be called from another thread, and may raise any exception.
+        """
         for path in SERVICES.get(program, {}).values():
             import_module(path.partition(":")[0])
 

@@ -1,10 +1,10 @@
 """Defines the interface between the IPC server and the services that programs connect to.
 
-For each program that connects, the server calls `IpcService.connect`, then `Session.receive` with each of its requests,
-in order, and finally `Session.close`. A session answers through its `Client`.
+When a program connects, the server calls `IpcService.connect`. It then calls `Session.receive` for each request, in
+order, and finally `Session.close`. A session answers through its `Client`.
 
-No method may block or raise, whatever the program has sent. The server catches exceptions, logs them and disconnects
-the program, but that is a bug.
+No method may block or raise, regardless of what the program sends. Any exception is a bug: the server catches it, logs
+it and disconnects the program.
 """
 
 from __future__ import annotations
@@ -59,9 +59,9 @@ class Client(Protocol):
         ...
 
     def set_flow_control(self, mode: int) -> None:
-        """Make the client library refuse requests with CS_ERR_TRY_AGAIN.
+        """Set which requests the client library refuses with CS_ERR_TRY_AGAIN.
 
-        mode: 0 to refuse none, 1 to refuse all, 2 to refuse only cpg's multicasts.
+        mode: 0 for none, 1 for all, 2 for cpg multicasts only.
         """
         ...
 
@@ -96,14 +96,14 @@ class GroupSession(Protocol):
 
     @property
     def group(self) -> bytes:
-        """The name of the group; empty if it is in none."""
+        """The name of the process group that the session has joined; empty if it has joined none."""
         ...
 
 
 class IpcService(Protocol):
-    """A service under its own socket name.
+    """A service that programs reach under its own socket name.
 
-    name:        the name that libraries connect to, for example `cpg`.
+    name:        the name that client libraries connect to, for example `cpg`.
     max_message: the maximum size of a message in bytes. It determines the size of the buffers in /dev/shm.
     """
 
@@ -111,8 +111,10 @@ class IpcService(Protocol):
     max_message: int
 
     def check_access(self, credentials: Credentials) -> int:
-        """Return 0 if this process may connect. Otherwise return the errno, for example EACCES, or EAGAIN to have the
-        program try again later."""
+        """Return 0 if the process may connect, or else an errno such as EACCES.
+
+        EAGAIN makes the program try again later.
+        """
         ...
 
     def connect(self, client: Client) -> Session:

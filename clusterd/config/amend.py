@@ -1,6 +1,7 @@
 """Edits corosync.conf on behalf of commands.
 
-Most functions change a draft. `next_version` applies such a change to a text and increments its config_version.
+Most functions modify a `ConfigDraft`. `next_version` applies such an edit to the file's text and increments the
+config_version.
 """
 
 from __future__ import annotations
@@ -33,10 +34,10 @@ class NodeEntry(NamedTuple):
 
 
 def next_version(text: bytes, change: Edit) -> bytes:
-    """Apply `change` to the text, increment its config_version, and return the new text.
+    """Apply `change` to the text of corosync.conf, increment the config_version, and return the new text.
 
-    Raises ConfigError if the syntax is invalid before or after the change, and BadArgument if the edited object does
-    not exist.
+    Raises ConfigError if the syntax is invalid before or after the change.
+    Raises BadArgument if the item to be edited does not exist.
     """
     draft = ConfigDraft(text)
     change(draft)
@@ -115,7 +116,7 @@ def node_section(draft: ConfigDraft, node: int) -> Section:
 
 
 def node_names(draft: ConfigDraft) -> dict[str, str]:
-    """Return each node's id, as written, and its name. The name is "" if the node has none."""
+    """Return the nodes' names by node id. The ids are strings, as written in the file; a missing name is ""."""
     return {last_value(node, "nodeid"): last_value(node, "name") for node in draft.sections("nodelist", "node")}
 
 

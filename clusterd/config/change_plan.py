@@ -13,9 +13,9 @@ from clusterd.config.version import equal_except_version, with_version
 
 
 class ConfigChange(NamedTuple):
-    """One step from the active configuration to the next.
+    """A single change from the active configuration to the next one.
 
-    version: the config_version of `before`. The nodes refuse the change if another version is active by then.
+    version: the config_version of `before`. The nodes refuse the change if that version is no longer active.
     """
 
     before: bytes
@@ -61,9 +61,10 @@ def node_votes(draft: ConfigDraft, node: int) -> int:
 
 
 def plan_votes(node: int, present: int, wanted: int) -> dict[int, Edit]:
-    """Return the edits that change a node's votes from `present` to `wanted`, in order, keyed by the resulting votes.
+    """Return the sequence of edits that changes a node's votes from `present` to `wanted`.
 
-    Each edit adds or removes one vote. After a larger change, two partitions could both be quorate.
+    Each edit adds or removes one vote, because a larger step could make two partitions quorate at once.
+    In the result, each edit is keyed by the number of votes that the node has after that edit.
     """
     step = 1 if wanted > present else -1
     counts = range(present + step, wanted + step, step)

@@ -17,7 +17,7 @@ _FIRST = {"migration": "type", "replication": "type"}  # option -> its property 
 
 
 def find_errors(text: str) -> list[str]:
-    """Return what is wrong with each invalid line."""
+    """Return an error message for each invalid line of datacenter.cfg."""
     errors = []
     for number, line in enumerate(text.splitlines(), 1):
         found = _LINE.fullmatch(line)
@@ -30,7 +30,7 @@ def find_errors(text: str) -> list[str]:
 
 
 def read_properties(text: str, option: str) -> dict[str, str]:
-    """Return the properties of an option, or {} if the file does not set it. If it is repeated, the last line wins."""
+    """Return the properties of an option, or {} if the option is not set. If it is set twice, the last line wins."""
     values = [found[2] for line in text.splitlines() if (found := _LINE.fullmatch(line)) and found[1] == option]
     properties = {}
     for part in values[-1].split(",") if values else ():

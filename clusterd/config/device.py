@@ -23,9 +23,9 @@ def device_options(
     problems: list[Problem],
     warnings: list[Problem],
 ) -> DeviceOptions | None:
-    """Return the options of the quorum device, or None if there is none or no arbiter is configured.
+    """Return the options of the quorum device, or None unless both a device and an arbiter are configured.
 
-    section: the section quorum.device.
+    section: the `quorum.device` section.
     nodes:   the number of nodes.
     """
     if not device.model:

@@ -34,9 +34,9 @@ def device_votes(draft: ConfigDraft) -> int:
 
 
 def wanted_votes(draft: ConfigDraft) -> int:
-    """Return the votes that the device should have.
+    """Return the number of votes that the quorum device should have.
 
-    If it has no arbiter, or uses an algorithm other than ffsplit and lms, return its current votes.
+    If no arbiter is configured, or the algorithm is neither ffsplit nor lms, return the device's current votes.
     """
     algorithm = ALGORITHMS.get(_value(draft, "algorithm", "net") or "ffsplit")
     if algorithm is None or not _value(draft, "host", "net"):
@@ -45,17 +45,17 @@ def wanted_votes(draft: ConfigDraft) -> int:
 
 
 def has_votes(draft: ConfigDraft, votes: int) -> bool:
-    """Return True if the device's votes are set to this number, or if there is no device with an arbiter.
+    """Return True if `quorum.device.votes` is explicitly set to `votes`, or if no arbiter is configured.
 
-    The number must be in the file. Otherwise, it would change together with the number of nodes.
+    A default value that equals `votes` is not enough, because the default changes with the number of nodes.
     """
     return not _value(draft, "host", "net") or _value(draft, "votes") == str(votes)
 
 
 def step_towards(draft: ConfigDraft, votes: int) -> None:
-    """Change the device's votes by one towards `votes`. After a larger change, two partitions could both be quorate.
+    """Add or remove one vote of the quorum device, to bring it closer to `votes`.
 
-    Raises BadArgument if there is no device.
+    A larger step could make two partitions quorate at once. Raises BadArgument if there is no device.
     """
     if not _sections(draft):
         raise BadArgument("the cluster has no quorum device")
@@ -64,10 +64,11 @@ def step_towards(draft: ConfigDraft, votes: int) -> None:
 
 
 def set_arbiter(draft: ConfigDraft, keys: Mapping[str, str | None]) -> None:
-    """Set keys below quorum.device.net. If there is no device yet, create one with 0 votes.
+    """Set keys in the `quorum.device.net` section. If there is no quorum device yet, create one with 0 votes.
 
     Creating a device removes `two_node`, because that option would let each node continue alone.
-    keys: key -> value; None removes the key.
+
+    keys: key -> value. A value of None removes the key.
     """
     if not _sections(draft):
         if draft.last_section("quorum") is None:
@@ -88,7 +89,7 @@ def set_arbiter(draft: ConfigDraft, keys: Mapping[str, str | None]) -> None:
 
 
 def restore_device(draft: ConfigDraft, before: ConfigDraft) -> None:
-    """Undo `set_arbiter`. The device must not have votes."""
+    """Undo `set_arbiter` by restoring the quorum device's settings from `before`. The device must have no votes."""
     if _sections(before):
         set_arbiter(draft, {**dict.fromkeys(arbiter_keys(draft)), **arbiter_keys(before)})
         return
@@ -98,7 +99,7 @@ def restore_device(draft: ConfigDraft, before: ConfigDraft) -> None:
 
 
 def remove_device(draft: ConfigDraft) -> None:
-    """Remove the device. Do nothing if there is none."""
+    """Remove the quorum device from the configuration. Do nothing if there is none."""
     while found := _sections(draft):
         draft.remove(found[-1])
 
@@ -112,5 +113,5 @@ def _nodes(draft: ConfigDraft) -> list[Section]:
 
 
 def _value(draft: ConfigDraft, key: str, *below: str) -> str:
-    """Return the value of a key, or "" if it is not set. The last section that has it counts."""
+    """Return the value of a key, or "" if it is not set. If several sections set the key, the last one wins."""
     return next((text for one in reversed(_sections(draft, *below)) if (text := last_value(one, key))), "")

@@ -45,7 +45,7 @@ class ConfigDraft:
         return next(iter(reversed(self.root.named(name))), None)
 
     def sections(self, *path: str) -> list[Section]:
-        """Return all sections with this path, in file order. Repeated parent sections count as one."""
+        """Return all sections with this path, in file order. If a parent section is repeated, search every one."""
         found = [self.root]
         for name in path:
             found = [below for section in found for below in section.named(name)]

@@ -1,7 +1,8 @@
-"""Names the files that hold back restored guests, because the original cluster may still run them on the same disks.
+"""Defines the marker files that keep restored guests from starting.
 
-`restore` writes `ha/held/VMID` for each guest. While that file exists, nothing starts, copies, moves or destroys the
-guest. `clusterctl guest start` and `clusterctl guest release` remove it.
+The original cluster may still be running these guests on the same disks. `restore` therefore writes `ha/held/VMID` for
+each guest. While that file exists, nothing starts, copies, moves or destroys the guest. `clusterctl guest start` and
+`clusterctl guest release` remove the file.
 """
 
 from __future__ import annotations

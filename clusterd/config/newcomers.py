@@ -1,7 +1,8 @@
 """Finds nodes that another program, such as Proxmox VE's join wizard or pcs, has added to corosync.conf.
 
-Such a node has no `identity`, because only clusterd knows that setting. It cannot become a member, because anyone with
-the cluster key could impersonate it. `clusterctl join` sends the identity of the new host securely.
+Such a node has no `identity` (its public key), because that setting is specific to clusterd. Without one, anyone with
+the cluster key could impersonate the node, so it cannot become a member. `clusterctl join` avoids this by transferring
+the new host's identity securely.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ def nodes_without_identity(text: bytes, active: ClusterConfig) -> list[str]:
 
 
 def differs_otherwise(text: bytes, active: ClusterConfig) -> bool:
-    """Return True if `text` changes anything besides adding nodes without an identity. Ignore comments and version."""
+    """Return True if `text` differs from the active configuration by more than new nodes without an identity.
+
+    Comments and the config_version are ignored.
+    """
     draft = ConfigDraft(text)
     while found := _sections(draft, active):
         draft.remove(found[0])

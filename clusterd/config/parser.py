@@ -61,9 +61,9 @@ class Problem:
 
 
 class Problems(list[Problem]):
-    """The first MAX_PROBLEMS errors or warnings about a file.
+    """A list of errors or warnings about a file, limited to MAX_PROBLEMS entries.
 
-    more: number of further problems.
+    more: the number of problems omitted because of this limit.
     """
 
     def __init__(self, found: Iterable[Problem] = ()) -> None:
@@ -94,7 +94,7 @@ class Problems(list[Problem]):
 
 
 class ConfigError(ClusterError):
-    """An invalid configuration, with its first errors in line order.
+    """Raised for an invalid configuration. It lists the first errors, in line order.
 
     warnings: the warnings about other lines.
     """
@@ -138,7 +138,7 @@ class Section:
         return [s for s in self.sections if s.name == name]
 
     def merged(self, name: str) -> Section:
-        """Merge all subsections with this name into one, with the line numbers of the last one."""
+        """Return all subsections with this name merged into one, which has the last subsection's line numbers."""
         merged = Section(name)
         for section in self.named(name):
             merged.line, merged.end = section.line, section.end
@@ -147,7 +147,7 @@ class Section:
         return merged
 
     def line_of(self, key: str) -> int:
-        """Return the line of the last key with this name or, if there is none, of the section's closing brace."""
+        """Return the line number of the last occurrence of `key`, or of the closing brace if the key is absent."""
         return next((k.line for k in reversed(self.keys) if k.name == key), self.end or self.line or 1)
 
     def walk(self, path: str = "") -> Iterator[tuple[str, Key]]:
@@ -242,12 +242,12 @@ def _line(line: str, number: int, stack: list[Section], lengths: list[int]) -> P
 
 
 def _text(line: str) -> str:
-    """Return a part of a line, with U+FFFD in place of invalid UTF-8."""
+    """Return `line` with invalid UTF-8 replaced by U+FFFD."""
     return line.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 
 def split_value(line: bytes) -> tuple[bytes, bytes, bytes]:
-    """Split the line of a key into the part before the value, the value, and the blanks after it."""
+    """Split a `key: value` line into three parts: everything before the value, the value, and trailing whitespace."""
     name, colon, rest = line.decode("utf-8", "surrogateescape").partition(":")
     rest, end = (rest[:-1], "\r") if rest.endswith("\r") else (rest, "")
     value = rest.lstrip(BLANKS)

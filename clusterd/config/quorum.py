@@ -1,6 +1,6 @@
-"""Converts the quorum section to QuorumOptions.
+"""Converts the `quorum` section of corosync.conf to QuorumOptions.
 
-quorum.options checks combinations of options; this module adds the line numbers to its errors.
+The module `quorum.options` checks which options may be combined. This module adds line numbers to the resulting errors.
 """
 
 from __future__ import annotations
@@ -23,11 +23,12 @@ def quorum_options(
     t_excl: float,
     problems: list[Problem],
 ) -> QuorumOptions | None:
-    """Return the options, or None after appending errors to `problems`.
+    """Return the quorum options. If they are invalid, append the errors to `problems` and return None.
 
-    arbiter: the arbiter, whose record replaces wait_for_all; None without one.
-    votes:  node id -> votes, for the listed nodes.
-    t_excl: minimum number of seconds between a node's last answer and its exclusion from the ring.
+    arbiter: the arbiter's settings, or None. With an arbiter, wait_for_all is turned off, because the record that the
+             arbiter keeps about the cluster serves the same purpose.
+    votes:   node id -> votes, for the nodes in the nodelist.
+    t_excl:  minimum number of seconds between a node's last answer and its exclusion from the ring.
     """
     before = len(problems)
     breaker = _tie_breaker(quorum, section, problems)

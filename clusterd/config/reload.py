@@ -1,6 +1,6 @@
 """Compares a new configuration with the active one, and refuses changes that a running node cannot apply.
 
-More keys can be changed at run time than with corosync.
+clusterd can change more keys at run time than corosync can.
 """
 
 from __future__ import annotations
@@ -41,8 +41,8 @@ class ConfigDifference:
     changed:       all differences, as text.
     needs_restart: differences that do not take effect until the daemon restarts.
     refused:       reasons why the new configuration cannot replace the active one.
-    paths:         the keys in `changed`, except those of added and removed nodes.
-    summary:       `changed`, with a single entry for each added or removed link.
+    paths:         the paths of the changed keys, excluding the keys of added and removed nodes.
+    summary:       the same as `changed`, but with only one entry for each added or removed link.
     """
 
     changed: tuple[str, ...]
@@ -107,7 +107,10 @@ def replaced_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeCo
 
 
 def renamed_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeConfig]) -> list[str]:
-    """Return an objection for each node that an edited nodelist renames, because its files would keep the old name."""
+    """Return an error message for each node that the new nodelist renames.
+
+    Nodes cannot be renamed by editing, because their files would stay under the old name.
+    """
     return [
         f"the name of {old[ident].name} cannot be changed by editing, because its files would stay in "
         f"nodes/{old[ident].name}: run `clusterctl node rename {quote(old[ident].name)} {quote(new[ident].name)}`"
@@ -117,7 +120,10 @@ def renamed_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeCon
 
 
 def renamed_cluster(old: ClusterConfig, new: ClusterConfig) -> list[str]:
-    """Return an objection if a cluster with an arbiter is renamed, because its certificate contains the old name."""
+    """Return an error message if the new configuration renames a cluster that has an arbiter.
+
+    The cluster's certificate for the arbiter contains the old name.
+    """
     if old.cluster_name == new.cluster_name or old.device is None or new.device is None:
         return []
     return [
@@ -127,7 +133,7 @@ def renamed_cluster(old: ClusterConfig, new: ClusterConfig) -> list[str]:
 
 
 def excessive_times(old: TransportConfig, new: TransportConfig) -> list[str]:
-    """Return an objection if the new configuration sets a timeout so long that the change would be hard to undo.
+    """Return an error message if the new configuration sets a timeout so long that the change would be hard to undo.
 
     A cluster that already has such a timeout can keep or reduce it.
     """
@@ -162,7 +168,7 @@ def _nodes(old: ClusterConfig, new: ClusterConfig) -> list[str]:
 
 
 def _whole_links(old: ClusterConfig, new: ClusterConfig) -> dict[int, str]:
-    """Return a sentence for each added or removed link."""
+    """Return a one-sentence description of each link that the new configuration adds or removes."""
     found = {link: f"link {link} removed" for link in sorted(old.transport.links.keys() - new.transport.links.keys())}
     for link in sorted(new.transport.links.keys() - old.transport.links.keys()):
         nodes = [node for _, node in sorted(new.transport.nodes.items()) if link in node.addresses]
@@ -173,7 +179,7 @@ def _whole_links(old: ClusterConfig, new: ClusterConfig) -> dict[int, str]:
 
 
 def _link_of(path: str) -> int | None:
-    """Return the link to which a key belongs, if any."""
+    """Return the number of the link that a configuration key belongs to, or None if it belongs to no link."""
     match = re.fullmatch(r"nodelist\.node\.\d+\.ring(\d)_addr|totem\.interface\.(\d+)\..+", path)
     return int(match[1] or match[2]) if match else None
 
@@ -188,7 +194,7 @@ def _belongs_to_changed_node(path: str, old: ClusterConfig, new: ClusterConfig) 
 
 
 def _describe_path(path: str, old: ClusterConfig, new: ClusterConfig) -> str:
-    """Describe the path of a node's or link's key, as in `node n2: ring1_addr`. Return any other path unchanged."""
+    """Return a readable name for a node's or link's key, such as `node n2: ring1_addr`. Leave other paths unchanged."""
     if match := re.match(r"nodelist\.node\.(\d+)\.(.+)", path):
         known = new.transport.nodes.get(int(match[1])) or old.transport.nodes.get(int(match[1]))
         return f"node {known.name if known else match[1]}: {match[2]}"

@@ -1,12 +1,12 @@
-"""Checks corosync.conf and converts it to typed settings. All errors are reported at once, each with its line.
+"""Checks corosync.conf and converts it to typed settings. All errors are reported at once, with their line numbers.
 
 The rules follow corosync.conf(5) and corosync's behavior, with some intentional differences. `two_node` needs exactly
 two nodes, encryption cannot be disabled, and switches accept only yes, no and their synonyms. clusterd has its own
 timing defaults (docs/reference/timing.md).
 
-Unknown names normally cause only warnings, so that the daemon starts with a file from corosync or a newer version. An
-unknown name is an error in a change to a running cluster, or if it could be a misspelled node. Neither applies if the
-cluster already runs with that text.
+Unknown names normally cause only warnings, so that the daemon can start with a file from corosync or a newer version.
+They are errors if a change to a running cluster introduces them, or if they could be a typo in a node's definition.
+In a configuration that is already active, they are never errors.
 """
 
 from __future__ import annotations
@@ -53,12 +53,12 @@ _NO_EFFECT_TOTEM = {"ip_dscp", "block_unlisted_ips", "cancel_token_hold_on_retra
 
 @dataclass(frozen=True, slots=True)
 class ClusterConfig:
-    """A checked configuration, from the perspective of one node.
+    """A validated configuration, from the perspective of one node.
 
-    text:       the file, byte for byte.
-    gids:       groups whose members may change the cluster (docs/reference/guarantees.md, X3).
-    flat:       all keys by path, with nodes by id and interfaces by link, for comparisons.
-    detection:  maximum number of seconds from a node's death to the new membership.
+    text:       the content of corosync.conf, byte for byte.
+    gids:       the Unix groups whose members may change the cluster (docs/reference/guarantees.md, X3).
+    flat:       all values by key path, for comparisons. The paths identify nodes by id and interfaces by link.
+    detection:  maximum number of seconds from a node's failure until the new membership is formed.
     realtime:   True if the daemon requests SCHED_RR.
     busy_poll:  seconds for which the event loop keeps polling after a packet instead of sleeping.
     firewall:   True if clusterd-firewall opens the cluster's ports in the firewalls of the nodes.
@@ -67,7 +67,7 @@ class ClusterConfig:
     standalone: True if this host is not in a cluster.
     device:     the arbiter that casts the votes of the quorum device, or None.
     confirm:    seconds within which all members must confirm this configuration; 0 disables confirmations.
-    unknown:    the parts of the text that were not understood, such as `key NAME` or `section NAME`.
+    unknown:    the parts of the text that were not recognized, such as `key NAME` or `section NAME`.
     """
 
     text: bytes
@@ -116,12 +116,12 @@ class NotListed(ConfigError):  # noqa: N818  errors have no suffix here
 
 @dataclass(slots=True)
 class NodeSelector:
-    """Identifies this node in the nodelist.
+    """The criteria for finding this node in the nodelist.
 
     If `id` or `node` is given, nothing else is compared. Otherwise, the host name is tried first, then the addresses.
 
-    node: the id of this node or, if no node has this id, its name.
-    id:   the id of this node. Prefer it to `node` if known, because another node's name may be the same number.
+    node: this node's id or name. It is treated as a name only if no node has that id.
+    id:   this node's id. Prefer it to `node`, which is ambiguous if another node's name is a number.
     """
 
     node: str | None = None
@@ -137,12 +137,13 @@ def load_config(
     accepted: Iterable[str] | None = None,
     active: bool = False,
 ) -> ClusterConfig:
-    """Parse and check a configuration.
+    """Parse and validate the text of corosync.conf.
 
-    accepted: the unknown parts that cause only a warning (see ClusterConfig.unknown); None for all.
-    active:   True if the cluster already runs with this text. Then even a misspelled node only causes a warning.
+    accepted: the unknown keys and sections that cause only a warning (see ClusterConfig.unknown). None accepts all.
+    active:   True if this configuration is already active. Even a typo in a node's definition is then only a warning.
 
-    Raises ConfigError with all errors, or NotListed if the only error is that the nodelist does not contain this node.
+    Raises NotListed if the only error is that this node is missing from the nodelist. For any other error, raises
+    ConfigError with all errors.
     """
     return _Loader(text, who, file, accepted, active).load()
 
@@ -256,7 +257,7 @@ class _Loader:
     # -- sections --------------------------------------------------------------------------------------------
 
     def _model(self, model: type[_Model], section: Section) -> _Model | None:
-        """Return the checked keys of a section, or None after an error. If a key is repeated, its last value counts."""
+        """Validate a section's keys and return them as a model, or None on error. For a repeated key, the last wins."""
         if self.problems.full:  # further errors are only counted
             self.problems.more += 1
             return None
@@ -394,7 +395,7 @@ class _Loader:
             self._warn(section, "knet_compression_model", "Compression is not supported and has no effect")
 
     def _find_me(self, nodes: list[tuple[Section, NodeSection]], nodelist: Section) -> NodeId | None:
-        """Return this node's id (see NodeSelector), or None after reporting that no node matches.
+        """Return this node's id (see NodeSelector). If no node matches, report an error and return None.
 
         Raises ConfigError if several nodes match.
         """
@@ -442,7 +443,7 @@ class _Loader:
             self.problems.append(Problem(section.line_of(key), sentence))
 
     def _missing(self, section: Section, sentence: str, *names: str) -> None:
-        """Report that a section lacks these keys. If an unknown name looks like a typo for one, report that instead."""
+        """Report missing keys. If an unknown name looks like a misspelling of one, report the typo instead."""
         found = section.keys if section.line else self.root.sections
         typo = self._typos.find_typo(found, names if section.line else (section.name,))
         if typo is None:

@@ -1,9 +1,11 @@
-"""Defines the sections of corosync.conf and their keys (corosync.conf(5)), with clusterd's additions.
+"""Defines the sections of corosync.conf and their keys (corosync.conf(5)), including clusterd's additions.
 
-The additions are `identity` in a node, `confirm` and `standalone` in totem, `busy_poll` and `firewall` in system, and
-the sections `store` and `web`. Field names are key names. Keys without a field and sections that are not in `SECTIONS`
-are unknown. Times are in milliseconds, except `confirm` (seconds) and `busy_poll` (microseconds). None means that a key
-is not set.
+clusterd adds the `store` and `web` sections and these keys: `identity` (in node), `confirm` and `standalone` (in
+totem), and `busy_poll` and `firewall` (in system).
+
+Each field is named after its key, and is None if the key is not set. A key is unknown if it has no field, and a section
+is unknown if it is not in `SECTIONS`. Times are in milliseconds, except `confirm` (seconds) and `busy_poll`
+(microseconds).
 """
 
 from __future__ import annotations
@@ -85,7 +87,10 @@ _Debug = Annotated[str, one_of("Invalid value for debug", "on", "off", "trace", 
 
 
 class SectionModel(BaseModel):
-    """A section and its keys. Keys without a field are unknown to both clusterd and corosync."""
+    """The base class for the models of corosync.conf's sections.
+
+    A key that has no field in the model is unknown to both clusterd and corosync.
+    """
 
     # Validators are built at first use, so that the daemon can disable the search for plugins before that.
     model_config = ConfigDict(extra="allow", frozen=True, defer_build=True)
@@ -292,7 +297,7 @@ class Nodelist(SectionModel):
 
 
 class Unused(SectionModel):
-    """A corosync section that has no effect here, whatever it contains."""
+    """A corosync section whose content has no effect in clusterd."""
 
 
 class Root(SectionModel):

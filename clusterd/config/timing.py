@@ -113,9 +113,11 @@ def link_config(
 ) -> LinkConfig:
     """Return the settings of one link.
 
-    By default, pings are sent at intervals of 0.12 * token, and a path is down after token / 2 without a pong. An idle
-    token is held for at most token / 8. If pings are due earlier, the token is passed on together with them, so that
-    the node wakes up only once. A large cluster pings at a constant rate (see MANY_NODES).
+    By default, the ping interval is 0.12 times the token timeout. A path counts as down after half the token timeout
+    without a pong. Large clusters (see MANY_NODES) ping at a constant rate.
+
+    An idle node holds the token for at most an eighth of the token timeout. If pings are due sooner, the node sends
+    the token together with the pings, so that it has to wake up only once.
     """
     timeout = given.knet_ping_timeout / 1000 if given.knet_ping_timeout else totem.token / 2
     if nodes > MANY_NODES:
@@ -163,6 +165,9 @@ def link_down_time(link: LinkConfig) -> float:
 
 
 def mtu_cap(netmtu: int | None, knet_mtu: int | None) -> int:
-    """Return the size of the largest IP packet to try, from 1280 (which every IPv6 path supports) to 65535 bytes."""
+    """Return the largest IP packet size to try, in bytes.
+
+    The result is between 1280, which every IPv6 path supports, and 65535.
+    """
     wanted = knet_mtu or netmtu or 9000
     return max(1280, min(wanted, 65535))

@@ -1,7 +1,7 @@
-"""Finds parts of corosync.conf that are not understood, and suggests what was probably meant.
+"""Finds the parts of corosync.conf that clusterd does not understand, and suggests what was probably meant.
 
 These are misspelled, misplaced and repeated names, unbalanced braces, and values with unexpected characters. corosync
-ignores most of them. Here, they cause a warning, or an error if a node could be lost.
+ignores most such mistakes. clusterd reports a warning, or an error if the mistake could drop a node from the nodelist.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class TypoCheck:
     ) -> None:
         """Prepare to check the text of a configuration.
 
-        problems: the errors that the parser found in the text; further ones are added.
+        problems: the errors that the parser has found. This check appends its own errors to the list.
         accepted: see `load_config`.
         active:   see `load_config`.
         """
@@ -55,7 +55,7 @@ class TypoCheck:
             self._check_section(root, Root)
 
     def find_typo(self, found: Iterable[Key | Section], names: Iterable[str]) -> Problem | None:
-        """Return the problem for the first key or section that looks like a typo for one of these names."""
+        """Return a Problem for the first key or section in `found` that looks like a typo for one of `names`."""
         for line in (one.line for one in found if one.line in self._typos):
             near, sentence = self._typos[line]
             if near in names:
@@ -65,10 +65,10 @@ class TypoCheck:
     # -- braces --------------------------------------------------------------------------------------------------
 
     def _has_sound_braces(self, root: Section) -> bool:
-        """Return True if the braces match, so that the parsed nesting of the sections can be trusted.
+        """Return True if the braces are balanced, so that the parsed nesting of the sections can be trusted.
 
-        If other errors explain a mismatch, report only those. Otherwise, report the first misplaced name, because the
-        wrong brace is just before it.
+        If they are unbalanced, report the cause instead of the imbalance. The cause is any syntax error that explains
+        it. Failing that, report the first name in the wrong section, because the faulty brace is just before it.
         """
         names = {name for sections in SECTIONS.values() for name in sections}
         unbalanced = [problem for problem in self._problems if problem.brace is BraceError.UNBALANCED]
@@ -116,11 +116,11 @@ class TypoCheck:
     def _check_unknown(
         self, found: Key | Section, what: str, model: type[SectionModel], node: bool, of_others: bool = False
     ) -> None:
-        """Report an unknown section or key, and suggest another place or a similar known name.
+        """Report an unknown section or key, and suggest the correct section or a similar known name.
 
-        model:     the section that contains it.
-        node:      True if it could be a misspelled node or address, which is an error.
-        of_others: True if other programs may use the section, so only probable typos are reported.
+        model:     the model of the enclosing section.
+        node:      True if the name could be a typo for a node section or an address key. Such a typo is an error.
+        of_others: True if other programs may add their own keys to the section. Only likely typos are then reported.
         """
         place = _find_place(found.name, model)
         near = None if place else self._find_similar(found.name, model, what)
@@ -147,9 +147,10 @@ class TypoCheck:
         return max(near, key=lambda one: difflib.SequenceMatcher(None, one, name.lower()).ratio(), default=None)
 
     def _report(self, sentence: str, line: int, name: str, node: bool = False) -> None:
-        """Report an unknown part of the text: as a warning if `accepted` allows it, otherwise as an error.
+        """Report an unknown key or section. It is a warning if `accepted` allows it, and otherwise an error.
 
-        node: True if the mistake could hide a node. It is then an error, unless the configuration is already active.
+        node: True if the mistake could drop a node from the nodelist. Such a mistake is always an error, unless the
+              configuration is already active.
         """
         if node and not self._active:
             self._problems.append(Problem(line, sentence))
@@ -182,7 +183,10 @@ def _find_misplaced(section: Section, model: type[SectionModel]) -> Iterator[Pro
 
 
 def _describe_odd_value(key: Key, model: type[SectionModel]) -> str | None:
-    """Return a message if a value has invalid UTF-8, invisible characters, a comment or a bad node name, else None."""
+    """Return an error message if a key's value looks wrong, or else None.
+
+    This detects invalid UTF-8, invisible characters, trailing comments and invalid node names.
+    """
     if "\ufffd" in key.value:
         return f"{key.name} is not UTF-8: save the file as UTF-8"
     if show_invisible(key.value) != key.value:

@@ -1,7 +1,7 @@
 """Defines pydantic types for the values in corosync.conf, with corosync's error messages.
 
-Every validator raises PydanticCustomError. Its text is the complete sentence after `FILE:LINE: `. The caller replaces
-KEY in this text with the name of the key.
+Validators reject a value by raising PydanticCustomError with the complete message, except for the `FILE:LINE: ` prefix.
+The caller replaces the placeholder KEY in the message with the name of the key.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _DSCP |= {f"af{c}{p}": c * 8 + p * 2 for c in range(1, 5) for p in range(1, 4)}
 
 
 def parse_ip(text: str) -> str | None:
-    """Return an IP address in canonical form, with its %scope, or None for a host name."""
+    """Return an IP address in canonical form, including any %scope. Return None if `text` is a host name."""
     try:
         return str(ipaddress.ip_address(text))
     except ValueError:
@@ -82,9 +82,9 @@ def _ip_version(value: Any) -> int:
 
 
 def one_of(sentence: str, *allowed: str) -> AfterValidator:
-    """Return a validator that accepts only these words.
+    """Return a validator that accepts only the given words.
 
-    sentence: the error for all other values; VALUE is replaced with the given value.
+    sentence: the error message for any other value. The placeholder VALUE is replaced with that value.
     """
 
     def check(value: str) -> str:

@@ -6,9 +6,9 @@ from clusterd.config.parser import Key, Section, parse, split_value
 
 
 def with_version(text: bytes, version: int) -> bytes:
-    """Return the text with this config_version. The result is the same on all nodes, byte for byte.
+    """Return the configuration text with its config_version set to `version`.
 
-    A text without a totem section is returned unchanged.
+    All nodes produce the same result, byte for byte. A text without a totem section is returned unchanged.
     """
     totem, key = _place(text)
     if totem is None:
@@ -39,7 +39,7 @@ def equal_except_version(one: bytes, other: bytes) -> bool:
 
 
 def _place(text: bytes) -> tuple[Section | None, Key | None]:
-    """Return the first totem section, and the last `config_version` key, which takes precedence."""
+    """Return the first `totem` section and the effective (last) `config_version` key. Either may be None."""
     sections = parse(text, []).named("totem")
     keys = [key for section in sections for key in section.keys if key.name == "config_version"]
     return (sections[0] if sections else None), (keys[-1] if keys else None)

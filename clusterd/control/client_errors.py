@@ -16,7 +16,7 @@ class ChangeCounter:
     made = 0
 
     def count(self, operation: str, arguments: Mapping[str, Any]) -> None:
-        """Count a successful call, unless it was a dry run, a join check, a log entry or a group message."""
+        """Count a successful call as a change. Skip dry runs, join checks, log entries and group messages."""
         if not arguments.get("dry_run") and operation not in ("group_send", "log_write", "join_check", "join_measure"):
             self.made += 1
 
@@ -51,26 +51,29 @@ class ClientError(Exception):
 
     @property
     def spent(self) -> bool:
-        """True if the operation was not carried out and can no longer be carried out under this id.
+        """True if the operation was not carried out and its operation id can no longer be used.
 
-        The operation may be repeated with a new id, but only if this id was sent just once.
+        Retrying with a new id is safe only if the request was sent exactly once with the old id.
         """
         return self.details.get("reason") in ("stale", "staging_gone")
 
     @property
     def final(self) -> bool:
-        """True if this refusal is the stored outcome for the operation id, so it also applies to earlier attempts."""
+        """True if the daemon has recorded this refusal as the operation's final outcome.
+
+        In that case, no earlier attempt at the same operation succeeded either.
+        """
         return bool(self.details.get("final"))
 
     @property
     def temporary(self) -> bool:
-        """True if the node cannot accept changes now: it lacks its daemon, quorum, disks, or room in its queue."""
+        """True if the error may clear by itself: a stopped daemon, no quorum, a disk error or a full queue."""
         full = self.code == "LIMIT" and self.details.get("errno") in ("EIO", "EAGAIN")
         return full or self.code in ("NO_DAEMON", "NO_QUORUM")
 
     @property
     def summary(self) -> str:
-        """The message, or the complete list of problems if there is one."""
+        """All reported problems joined into one line, or the error message if no problems are listed."""
         return "; ".join(self.details.get("problems") or [self.message])
 
     @property
@@ -87,7 +90,7 @@ class Failed(ClientError):
 
 
 class Missed(Failed):
-    """A stream that lost events because they were read too slowly or are no longer in the history.
+    """Raised when a stream has lost events, because the client read too slowly or the history no longer has them.
 
     dropped: the minimum number of lost events.
     """
@@ -142,13 +145,13 @@ class NoQuorum(ClientError):
 
 
 class OutcomeUnknown(ClientError):
-    """A call that may or may not have made its change.
+    """Raised when it is unknown whether a call has made its change.
 
-    operation_id: the id for repeating the call (the change is made at most once) or querying its `outcome`.
-    sent:         after `send_group`, the number of messages sent, starting with the first. None if unknown, and for
-                  other calls.
-    expired:      True if the call was repeated too late: its outcome may have been forgotten, and further attempts have
-                  no effect. Check the current state.
+    operation_id: use this id to retry the call or to look it up with `outcome`. The change is made at most once.
+    sent:         for `send_group`, how many messages from the start of the batch were sent. None if the count is
+                  unknown, and for all other calls.
+    expired:      True if the call was retried too late. The daemon may have discarded the outcome, and further retries
+                  have no effect. Check the current state instead.
     """
 
     code = "OUTCOME_UNKNOWN"
@@ -167,11 +170,12 @@ class OutcomeUnknown(ClientError):
 
 
 class Conflict(ClientError):
-    """A change that conflicts with the current state.
+    """Raised when a change conflicts with the current state.
 
-    The entry has another revision, already exists or is not empty, or another process holds the lease.
+    Possible causes: the entry has a different revision, the entry already exists, the directory is not empty, or
+    another process holds the lease.
 
-    current_revision: the entry's revision, 0 if it does not exist, or None if not reported.
+    current_revision: the entry's revision; 0 if the entry does not exist; None if the daemon did not report it.
     """
 
     code = "CONFLICT"
@@ -221,7 +225,7 @@ _BY_CODE = {kind.code: kind for kind in _KINDS}
 
 
 def from_wire(error: Mapping[str, Any]) -> ClientError:
-    """Return the exception for a response's error object, or Failed if a newer daemon has sent an unknown code."""
+    """Convert a response's error object to an exception. An unknown code from a newer daemon becomes Failed."""
     kind = _BY_CODE.get(str(error.get("code")), Failed)
     details = {key: value for key, value in error.items() if key not in ("code", "message", "hint", "node")}
     return kind(str(error.get("message", "")), str(error.get("hint", "")), error.get("node"), **details)

@@ -1,19 +1,25 @@
 """Encodes and decodes the messages of the local socket.
 
 A frame is a big-endian u32 length followed by that many bytes, at most 1 MiB. The bytes encode a msgpack map with text
-keys. A larger message is sent as several consecutive `{"part": bytes, "more": bool}` frames, whose joined parts encode
-the message. The client sends the first message. The messages are:
+keys. A larger message is split across consecutive `{"part": bytes, "more": bool}` frames. The client sends the first
+message. The messages are:
 
-    hello        {"hello": 1, "client": str}, answered by {"hello": 1, "version", "node": {"id", "name"}, "cluster",
-                 "may": ["read", "write", "lab" or "web"], "max_file_bytes", "log_index", "piece_bytes"}; with
-                 "error" if the server closes the connection. To act for a user of the web interface, the client adds
-                 "credential", a session ticket or API token; the server then adds "user": {"name", "role"}.
-                 "origin" is that user's address, or root's login, for the record (`Authority.with_origin`)
-    piece        {"piece": bytes} of a file's content, right before its request (fs_put, fs_cas, or fs_transaction with
-                 a single put), in which `data` is null. All pieces but the last have `piece_bytes` bytes
-    request      {"id": int, "op": str, "args": {...}}        cancel   {"cancel": id}
+    hello        {"hello": 1, "client": str}
+                 The server answers {"hello": 1, "version", "node": {"id", "name"}, "cluster",
+                 "may": ["read", "write", "lab" or "web"], "max_file_bytes", "log_index", "piece_bytes"}.
+                 The answer contains "error" if the server is closing the connection.
+                 To act for a web user, the client adds "credential", a session ticket or API token.
+                 The server then adds "user": {"name", "role"}.
+                 For the audit log, the client may add "origin": the web user's address, or the login name of the
+                 person acting as root (see `Authority.with_origin`).
+    piece        {"piece": bytes}
+                 Part of a file's content. The pieces directly precede their request, in which `data` is null.
+                 That request is fs_put, fs_cas, or fs_transaction with a single put.
+                 Every piece but the last has `piece_bytes` bytes.
+    request      {"id": int, "op": str, "args": {...}}
+    cancel       {"cancel": id}
     response     {"id": int, "ok": {...}}  or  {"id": int, "error": {"code", "message", "hint", "node", ...}}
-    subscription {"sub": id, "event": {...}}  and at its end  {"sub": id, "end": null}
+    subscription {"sub": id, "event": {...}}  for each event, and finally  {"sub": id, "end": null}
 
 The server and the clients share this module, so it imports little besides msgpack. Invalid bytes raise FrameError and
 end the connection, because the start of the next message can no longer be determined.
@@ -41,10 +47,10 @@ class FrameError(WireError):
 
 
 def pack(message: Mapping[str, Any]) -> bytes:
-    """Encode a message, as several frames if necessary.
+    """Encode a message, splitting it into several frames if necessary.
 
-    Raises ValueError for text that UTF-8 cannot encode (surrogates), and TypeError for types that msgpack does not
-    support.
+    Raises ValueError for text that UTF-8 cannot encode (surrogates).
+    Raises TypeError for types that msgpack does not support.
     """
     body: bytes = msgpack.packb(message, use_bin_type=True)
     if len(body) <= MAX_FRAME:

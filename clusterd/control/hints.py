@@ -1,4 +1,4 @@
-"""Phrases the suggested fixes for problems. The daemon, `doctor` and extensions share this code."""
+"""Builds the text of suggested fixes for problems. The daemon, `doctor` and extensions share this code."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ if TYPE_CHECKING:
 
 
 def after_quorum(fix: str, status: Status | None) -> str:
-    """Prefix a fix with the advice to start clusterd or restore quorum first, if necessary.
+    """Return a suggested fix, preceded by advice to start clusterd or restore quorum if that must happen first.
 
     fix:    a suggestion that involves changing the cluster.
-    status: None if no daemon is running.
+    status: the node's status, or None if no daemon is running.
     """
     if status is None:
         return f"First start clusterd. Then: {fix}"

@@ -11,7 +11,7 @@ _PACEMAKER = ("pacemakerd", "attrd", "cib", "crmd", "stonith-ng")
 
 
 def is_reserved_lease(name: str) -> bool:
-    """Return True for the locks with which nodes take turns to restart, or to change a storage."""
+    """Return True for reserved locks, such as those that serialize node restarts and changes to a storage."""
     return name == "restart" or name.startswith((_OWN, "storage-"))
 
 

@@ -38,11 +38,12 @@ def short_path(path: str) -> Iterator[str]:
 
 
 def connect(path: str, timeout: float | None) -> socket.socket:
-    """Return a connected stream socket.
+    """Connect to the Unix socket at `path`, and return the stream socket.
 
-    timeout: seconds. None waits forever; 0 makes the socket non-blocking.
-    Raises FileNotFoundError, ConnectionRefusedError or PermissionError. Raises BlockingIOError if the server's backlog
-    is still full after the timeout.
+    timeout: the timeout in seconds. None waits forever; 0 makes the socket non-blocking.
+
+    Raises FileNotFoundError if the path does not exist, ConnectionRefusedError if no process is listening, and
+    PermissionError if access is denied. Raises BlockingIOError if the server's backlog is still full after the timeout.
     """
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
@@ -76,10 +77,12 @@ def _is_connected(sock: socket.socket) -> bool:
 def listen(path: str, mode: int = 0o666) -> socket.socket:
     """Return a listening, non-blocking socket at `path`.
 
+    An old socket file is replaced atomically, so the path is never missing and never has the wrong mode.
+
     mode: the socket file's mode. By default, every local user may connect, and credentials.py identifies the client.
 
-    An old socket file is replaced atomically, so the path is never missing and never has the wrong mode. Raises
-    OSError, and Refused if another process serves the path or the file is not a socket.
+    Raises Refused if another process is listening at the path or the existing file is not a socket.
+    Raises OSError if a system call fails.
     """
     _refuse_if_taken(path)
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)

@@ -40,7 +40,7 @@ def whole(state: TreeState) -> Step:
 
 
 def since(state: TreeState, revision: int) -> Step:
-    """Return the changes after `revision`, or the whole tree if they are no longer kept."""
+    """Return the tree's changes after `revision`. If those changes are no longer kept, return the whole tree."""
     if revision > state.revision:
         return whole(state)
     try:
@@ -86,10 +86,10 @@ def mark_of(
 
 
 def mark_of_copy_ahead(known: Mapping[str, Any] | None, now: Mark, current: bool) -> Mark | None:
-    """Return a read-only `Mark` for a client's copy that is ahead of an outdated tree. Otherwise, return None.
+    """Return a read-only `Mark` for a client whose copy is newer than this node's outdated tree, or else None.
 
-    After a restart, a daemon may lack writes that clients' copies contain. Until the other members have sent these
-    writes, such a copy remains unchanged and read-only.
+    After a restart, the daemon may lack writes that a client's copy already contains. That copy stays unchanged and
+    read-only until the daemon has received those writes from the other members.
     """
     if current or known is None or known.get("history") == now["history"]:
         return None

@@ -1,7 +1,7 @@
-"""Resolves host names, and stores their last addresses in a state file.
+"""Resolves host names, and stores their last known addresses in a state file.
 
-The name server often runs on the cluster itself. Without the stored addresses, a node would lose its peers or its
-arbiter exactly when the name server has failed too.
+The name server often runs on the cluster itself, so it may be down during a cluster failure. Without the stored
+addresses, a node would then also lose contact with its peers or its arbiter.
 """
 
 from __future__ import annotations
@@ -42,12 +42,18 @@ class AddressBook:
         """The names that have been resolved since this process started."""
 
     def start_saving(self, save: Callable[[str, bytes], None]) -> None:
-        """Save the addresses now and after every change. save: writes a state file, without blocking."""
+        """Save the addresses now and after every change.
+
+        save: a function that writes a state file without blocking.
+        """
         self._save = save
         self._save_changes()
 
     def get(self, host: str, ip_version: str) -> list[str]:
-        """Return the last addresses of a host that `ip_version` permits, the preferred family first."""
+        """Return a host's last known addresses, with the preferred address family first.
+
+        ip_version: determines which address families are included.
+        """
         if (ip := parse_ip(host)) is not None:
             return [ip]
         return resolver.order_addresses(self._addresses.get(host, ()), ip_version)
@@ -55,7 +61,8 @@ class AddressBook:
     async def resolve(self, host: str, ip_version: str) -> list[str]:
         """Query the name server, and return the addresses as `get` does. The result may be empty.
 
-        A late answer is stored for the next call. Only one lookup per name runs at a time, because each needs a thread.
+        If the answer arrives after the timeout, it is stored for the next call. Only one lookup per name runs at a
+        time, because each lookup needs a thread.
         """
         if parse_ip(host) is None:
             if host not in self._lookups:
@@ -90,7 +97,7 @@ class AddressBook:
 
 
 def _read(path: Path, log: Log) -> dict[str, list[str]]:
-    """Return the stored addresses. Treat an invalid file as empty, because the names are resolved again."""
+    """Return the addresses stored in the state file. Treat an invalid file as empty, since names are resolved anew."""
     try:
         stored = json.loads(read_state_file(path, log) or b"{}")
         return {

@@ -24,7 +24,11 @@ class ArbiterLine:
         await self._works.wait()
 
     def use(self, transport: asyncio.Transport) -> None:
-        """Set the current connection. transport: the raw TCP transport, because TLS would detect a closed peer."""
+        """Set the connection that simulated outages affect.
+
+        transport: the raw TCP transport. Do not pass the TLS transport, which would detect a closed connection
+                   even during an outage.
+        """
         self._current = transport
 
     def write(self, transport: asyncio.Transport, data: bytes) -> None:
@@ -42,7 +46,10 @@ class ArbiterLine:
             self._held.append((transport, None))
 
     def set_cut(self, sending: bool, receiving: bool) -> None:
-        """Cut the line in one or both directions, or restore it. sending, receiving: True if cut."""
+        """Cut or restore each direction of the path to the arbiter.
+
+        sending, receiving: True to cut that direction, False to restore it.
+        """
         self._sending, self._receiving = not sending, not receiving
         if self._current is not None:
             if receiving:

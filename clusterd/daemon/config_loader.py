@@ -46,9 +46,9 @@ class ConfigLoader:
         self._names = await self._first_addresses(resolver.host_names(config.transport), config.ip_version)
 
     async def follow_names(self, active: Callable[[], ClusterConfig]) -> None:
-        """Retry each host name of the active configuration until it has been resolved once. Never returns.
+        """Retry the lookup of unresolved host names in the active configuration. Never returns.
 
-        The name server may start after the cluster. Until then, a name has its last address, or none.
+        The name server may start after the cluster. Until a lookup succeeds, the last known address is used, if any.
         """
         while True:
             config = active()
@@ -70,10 +70,12 @@ class ConfigLoader:
         return resolver.resolve_nodes(config.transport, self._names)
 
     def load(self, text: bytes, active: bool) -> LoadedConfig | None:
-        """Check and return a configuration for this node. Return None while its host names are being resolved.
+        """Parse and validate a configuration for this node, and return it.
 
-        active: see `load_config`.
-        Raises ConfigError.
+        Return None while its host names are still being resolved.
+
+        active: True if the cluster already runs with this text (see `load_config`).
+        Raises ConfigError if the configuration is invalid.
         """
         config = load_config(text, self._me, self._path, active=active)
         unknown = resolver.host_names(config.transport) - self._names.keys()

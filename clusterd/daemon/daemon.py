@@ -150,7 +150,7 @@ class Daemon:
     # -- start and stop --------------------------------------------------------------------------------------
 
     async def run(self, ready: Callable[[], None]) -> int:
-        """Run until a signal arrives or the node is removed, leave the ring, and return the exit code.
+        """Run the node until a signal arrives or the node is removed. Then leave the ring and return the exit code.
 
         ready: called once the node is running, before systemd is notified.
         """
@@ -369,7 +369,7 @@ class Daemon:
         self._notify.ready(f"node {config.me}: {'local mode' if self.local else 'forming a ring'}")
 
     def _abandon_join(self) -> None:
-        """Stop, so that `run` restores the state that this host had before it tried to join."""
+        """Stop the daemon, so that `run` restores the files that this host had before its attempt to join."""
         self._removed = True
         self._stop.set()
 
@@ -512,9 +512,9 @@ class Daemon:
     def _on_removed(self, event: SelfRemoved | RemovalNotice) -> None:
         """Handle the removal of this node from the cluster.
 
-        A node that was a member at that time stops once its pending file writes are complete. A node that receives a
-        notice later keeps running, unless its own join is unfinished. In that case, it restarts with the files from
-        before the join.
+        If the node was a member at the time, the daemon stops once its pending file writes are complete.
+        If the node is notified only after its removal, the daemon keeps running. However, if its join was still
+        unfinished, the daemon restarts with the files from before the join.
         """
         self._event_log.on_removed(event)
         self._removed = True
@@ -584,11 +584,14 @@ class Daemon:
             raise ClusterError(f"cannot read {self._options.config}: {error.strerror}") from error
 
     def read_state(self, name: str) -> bytes | None:
-        """See DaemonServices.read_state."""
+        """Return the content of a state file, or None if it is missing or unreadable. This call blocks."""
         return read_state_file(self._options.state / name, self._log)
 
     def write_state(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
-        """See DaemonServices.write_state."""
+        """Replace a state file in the background.
+
+        done: called once the file is on disk.
+        """
         self._state_files.write(name, data, done)
 
     def list_programs(self) -> Programs:
@@ -636,18 +639,24 @@ class Daemon:
         self._arbiter.line.set_cut(*cut_from_arbiter(cuts, self.node.me))
 
     async def discarded(self) -> list[DiscardedItem]:
-        """Return the quarantined data. The list is read from disk, because commands also add to it. Raises Refused."""
+        """Return the list of quarantined items.
+
+        The list is read from disk, because commands can also add items. Raises Refused if it cannot be read.
+        """
         try:
             return await self._loop.run_in_executor(None, self._store.discarded)
         except OSError as error:
             raise Refused(f"cannot read the quarantined data: {error.strerror}") from None
 
     async def verify_store(self) -> Verification:
-        """Read the store back from disk, and repair it if necessary. Raises Refused."""
+        """Verify the store's files on disk, and repair any damage. Raises Refused if the check cannot run."""
         return await self._verifier.verify()
 
     async def read_discarded(self, ident: str, path: str) -> Quarantined:
-        """Return the files of a quarantined item, or the content of one of them. Raises Refused."""
+        """Return the list of files in a quarantined item, or the content of the file at `path`.
+
+        Raises Refused if the item cannot be read.
+        """
         return await self._quarantine.read(ident, path)
 
     def _on_clock_jump(self, seconds: float) -> None:
@@ -668,15 +677,15 @@ class Daemon:
                 self._log.warning(f"{text}; restart clusterd after restoring a memory snapshot")
 
     def _on_forked(self, sure: bool) -> None:
-        """Restart if this virtual machine was restored from a memory snapshot or cloned.
+        """Restart the daemon if this virtual machine was cloned or restored from a memory snapshot.
 
-        In either case, the process's state is stale. Its next packet counter values have already been used, the ring
-        has changed, and its claims about the disk may be wrong. Its verdict has expired, although not according to the
-        restored clock (docs/reference/guarantees.md, Q4). A new process relies only on the data on its disk, which the
-        other nodes check.
+        In either case, the state in memory is stale. Packet counters would be reused, the ring has changed, and
+        the disk may differ from what the process expects. The quorum lease has expired, although it looks valid
+        by the restored clock (docs/reference/guarantees.md, Q4). A new process relies only on the data on its disk,
+        which the other nodes check.
 
-        sure: False if the kernel may merely have lost a notification. In that case, new session keys are enough,
-              because reused packet counters are the greatest danger.
+        sure: False if it is uncertain that this has happened, because the kernel may just have lost a notification.
+              Then only the session keys are renewed. That averts the main danger, the reuse of packet counters.
         """
         if sure:
             self._log.warning("virtual machine was restored from a snapshot or cloned: restarting from disk")
@@ -687,9 +696,10 @@ class Daemon:
         self._driver.call_core(self.node.renew_keys)
 
     def _on_restored(self, reporters: list[str]) -> None:
-        """Restart, because peers have received messages that this process has no record of sending.
+        """Restart the daemon, because peers have detected that this machine was restored from a memory snapshot.
 
-        This detects restored snapshots that the hypervisor has not reported.
+        The peers have received messages that this process has no record of sending. This check catches restores
+        that the hypervisor does not report.
         """
         text = f"virtual machine was restored from a memory snapshot (detected by {', '.join(reporters)})"
         self._log.warning(f"{text}: restarting from disk")

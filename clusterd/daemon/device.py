@@ -52,7 +52,7 @@ class _Connection(asyncio.Protocol):
 
 
 class ArbiterConnection:
-    """Carries out the requests of the quorum device's client (quorum/device/client_events.py)."""
+    """Performs the I/O that the quorum device's client requests (quorum/device/client_events.py)."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, node: Node, driver: Driver[NodeEvent], book: AddressBook, log: Log
@@ -210,7 +210,10 @@ def _make_context(data: bytes) -> ssl.SSLContext:
 
 
 def _needs_setup(error: Exception) -> bool:
-    """Return True if the error is due to the credentials or the arbiter's certificate, but not to a wrong clock."""
+    """Return True if the error indicates bad credentials or a bad arbiter certificate.
+
+    A certificate that has expired or is not yet valid does not count as bad.
+    """
     if isinstance(error, ssl.SSLCertVerificationError):
         return error.verify_code not in WRONG_TIME
     return isinstance(error, ValueError | ssl.SSLError)

@@ -38,13 +38,13 @@ from transport.security.key_exchange import RemovalNotice
 
 
 class EventLog:
-    """Reports a node's events.
+    """Reports a node's events to subscribers, systemd and the logs.
 
     push:  sends an event to the subscribers.
     write: adds an entry to the cluster log.
     later: calls a function after a number of seconds.
 
-    Invariant: `status` is the last status line that this class has sent to systemd; "" if it has sent none.
+    Invariant: `status` is the last status line sent to systemd by this class, or "" before the first one.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class EventLog:
         )
 
     def _describe_members(self) -> str:
-        """Describe how the membership has changed since it was last logged, or return "" if there is no news."""
+        """Describe how the membership has changed since it was last logged. Return "" if there is nothing to log."""
         change, self._unlogged = self._unlogged, None
         if change is None:
             return ""
@@ -151,17 +151,17 @@ class EventLog:
         self._link_history.on_path(change)
 
     def on_tree(self, event: TreeChanged | TreeReplaced) -> None:
-        """Report that the tree was replaced, unless it was empty before.
+        """Report that the whole file tree was replaced, unless the previous tree was empty.
 
-        `clusterctl fs watch` reports other changes.
+        Changes to individual files are not reported here. `clusterctl fs watch` shows them.
         """
         if isinstance(event, TreeReplaced) and self._revision:
             self.report("store", f"the tree was replaced: {event.reason}", {})
 
     def on_store_status(self) -> None:
-        """Push each new store state to subscribers.
+        """Send each new store state to subscribers, and log the important ones.
 
-        A state is logged only if the store is writable, or if the state lasts or needs an administrator's attention.
+        Writable states and failures are logged at once. Other states are logged only if they persist.
         """
         status = self._node.replica.status()
         before, self._store = self._store, (status.state, status.writable, status.reason)
@@ -215,7 +215,7 @@ class EventLog:
             self.report("config", event.message, {})
 
     def on_trial(self, event: TrialStarted | TrialEnded) -> None:
-        """Report that a change must be confirmed, or that it was confirmed, replaced or rolled back."""
+        """Report that a configuration change awaits confirmation, or was confirmed, replaced or rolled back."""
         version = event.version
         data: dict[str, object] = {"config_version": version}
         if isinstance(event, TrialStarted):

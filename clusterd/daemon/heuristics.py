@@ -1,4 +1,4 @@
-"""Runs the commands that judge whether this node can do its work (quorum.device.heuristics in corosync.conf)."""
+"""Runs the heuristics commands, which test whether this node is healthy (quorum.device.heuristics in corosync.conf)."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ _PIPE_SIZE = 65536
 class HeuristicsRun:
     """Runs all heuristics commands once, in parallel. `run` blocks, so it needs its own thread.
 
-    commands: name -> command line.
+    commands: (name, command line) pairs.
     timeout:  seconds after which the commands are killed.
-    stuck:    name -> a killed process from any run that has not exited. Until it exits, every run fails at once.
+    stuck:    the processes that were killed but have not exited yet, by command name. All runs share this map.
+              While such a process exists, every run fails immediately.
     """
 
     def __init__(
@@ -43,7 +44,10 @@ class HeuristicsRun:
         self._stop.set()
 
     def run(self) -> str:
-        """Run the commands. Return "" if all exit with 0 in time, otherwise the reason with the error output."""
+        """Run the heuristics commands, and return "" if they all exit with status 0 in time.
+
+        Otherwise, return the reason for the failure, including the error output.
+        """
         for name, process in list(self._stuck.items()):
             if process.poll() is None:
                 return f"{name} was killed in an earlier run, but has not ended"
@@ -77,7 +81,10 @@ class HeuristicsRun:
 
 
 def _start(command: str) -> subprocess.Popen[bytes]:
-    """Start a command without the daemon's environment, files and locked memory. Raises OSError."""
+    """Start a heuristics command. It does not inherit the daemon's environment, open files or memory locks.
+
+    Raises OSError if the command cannot be started.
+    """
     process = start_child(
         shlex.split(command),
         env={"PATH": _PATH},
@@ -105,13 +112,13 @@ def _close(process: subprocess.Popen[bytes]) -> None:
 
 
 def _quote(output: bytes) -> str:
-    """Return error output as one printable line after a colon, or "" if there is none."""
+    """Format a command's error output as a one-line message suffix (": text"), or return "" if there is no output."""
     words = "".join(c if c.isprintable() else " " for c in output.decode(errors="replace")).split()
     return f": {' '.join(words)}" if words else ""
 
 
 def _kill(process: subprocess.Popen[bytes]) -> bool:
-    """Kill a command and everything that it has started. Return False if it does not end."""
+    """Kill a command's whole process group. Return False if the command does not exit within KILL_TIMEOUT."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     try:

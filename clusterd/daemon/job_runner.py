@@ -1,6 +1,7 @@
-"""Runs the jobs of clusterd/jobs/, each in a process without the daemon's capabilities and priority.
+"""Runs the jobs in clusterd/jobs/, each in a separate process without the daemon's capabilities and priority.
 
-Jobs create keys, connect to other hosts or load a whole store. The daemon can spare neither the time nor the memory.
+Jobs create keys, connect to other hosts or load a whole store. Such work would take too much time and memory inside
+the daemon.
 """
 
 from __future__ import annotations
@@ -25,11 +26,13 @@ class Crashed(Failed):
 
 
 async def run_job(socket: str, name: str, *arguments: str, timeout: float) -> dict[str, Any]:
-    """Run a job of clusterd/jobs/__main__.py and return its result. The job is killed if the caller is cancelled.
+    """Run a job from clusterd/jobs/__main__.py and return its result. The job is killed if the caller is cancelled.
 
     socket:  path of this daemon's local socket.
-    timeout: in seconds.
-    Raises the job's own ClientError, Crashed, Timeout, or LimitExceeded if the job prints more than MAX_OUTPUT bytes.
+    timeout: the time limit in seconds.
+
+    If the job reports a ClientError, that error is raised here. Raises Crashed if the job cannot start or exits without
+    a result. Raises Timeout if it takes too long, and LimitExceeded if it prints more than MAX_OUTPUT bytes.
     """
     command = [*module_command("clusterd.jobs"), socket, name, *arguments]
     starting = asyncio.create_task(run_in_own_thread(partial(_start, command)))
@@ -56,7 +59,7 @@ def _start(command: list[str]) -> subprocess.Popen[bytes]:
 
 
 def _kill_started(starting: asyncio.Task[subprocess.Popen[bytes]]) -> None:
-    """Kill a job that nobody waits for. With a full pipe, it would stay forever."""
+    """Kill a job whose caller was cancelled. Otherwise, the job could block forever on its unread output pipe."""
     if not starting.cancelled() and starting.exception() is None:
         process = starting.result()
         process.kill()

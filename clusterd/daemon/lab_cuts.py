@@ -1,4 +1,4 @@
-"""Finds the paths that a lab has cut for one node."""
+"""Determines which simulated network failures of a test cluster affect one node."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from transport.link.links import Resolve
 
 
 def cut_paths(cuts: Iterable[Cut], me: NodeId, resolve: Resolve) -> dict[tuple[str, LinkId], Way]:
-    """Return the cut paths to other nodes: (address, link) -> direction."""
+    """Return this node's blocked paths to other nodes, as a map from (address, link) to the blocked direction."""
     ways: dict[tuple[str, LinkId], set[Way]] = {}
     for cut in cuts:
         outgoing = cut["from"] == me

@@ -60,9 +60,11 @@ class LinkLog:
 
 
 def _describe(links: dict[LinkId, PathRow], before: frozenset[LinkId], up: frozenset[LinkId]) -> list[tuple[str, str]]:
-    """Return the lines to log about one node, each as the text before and the text after the node's name.
+    """Return the log lines that describe how the links to one node have changed.
 
-    before: the links that were up when this node was last logged.
+    Each line is a pair of strings: the text before the node's name, and the text after it.
+
+    before: the links that were up when that node's state was last logged.
     """
     if not up:
         return [("", f"unreachable: {next(iter(links.values())).reason}")] if before else []

@@ -1,8 +1,9 @@
 """Implements local mode (`clusterd --local`), in which a node serves its own files read-write without a network.
 
 Local mode is meant for repairs, and for separating a node from its cluster. The complete node runs, but its links are
-disabled and only its own vote counts. Its changes never override those that the other nodes have made in the meantime
-(cfs/replication/leader_choice.py). It writes only to its store, so the next normal start is not affected.
+disabled and only its own vote counts. Changes made in local mode never override changes that the other nodes have made
+in the meantime (cfs/replication/leader_choice.py). The node writes only to its store, not to its state files, so the
+next normal start is not affected.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class LocalMode:
     """The options of local mode.
 
     empty_tree: create an empty tree. The node must not have a tree yet.
-    guessed:    True if only `--node` identifies this node.
+    guessed:    True if the node id comes only from the `--node` option, because no usable configuration exists.
     """
 
     empty_tree: bool = False
@@ -47,7 +48,8 @@ class LocalMode:
 def check_owner(state: Path) -> None:
     """Raise Refused if the state directory belongs to another user.
 
-    That user's daemon could not use the files that this process writes. Raises OSError if the directory cannot be read.
+    Files written by this process would be unusable for a daemon that runs as that user.
+    Raises OSError if the directory cannot be read.
     """
     if not state.exists() or (owner := state.stat().st_uid) == os.geteuid():
         return
@@ -62,12 +64,15 @@ def check_owner(state: Path) -> None:
 def find_config(
     read: Callable[[], ClusterConfig], state: Path, node: str | None, hostname: str, log: Log
 ) -> tuple[ClusterConfig, tuple[str, ...], bool]:
-    """Return (configuration, messages about the assumptions made, True if only `node` identifies this node).
+    """Find a configuration for local mode.
 
-    The configuration comes from corosync.conf. If that file is unusable, this node's last configuration is used or,
-    failing that, a minimal configuration for node id `node`.
-    read: returns the configuration in corosync.conf.
-    Raises ConfigError if this node cannot be identified, and OSError.
+    Use the first of these that is usable: corosync.conf, the saved copy of this node's last configuration, or a minimal
+    configuration for the node id in `node`.
+
+    Return the configuration, messages that explain any fallback, and a flag that is True for the minimal configuration.
+
+    read: a function that returns the configuration in corosync.conf.
+    Raises ConfigError if this node cannot be identified, and OSError if a file cannot be accessed.
     """
     try:
         return read(), (), False
@@ -90,7 +95,7 @@ def find_config(
 
 
 def _text(node: int, hostname: str) -> str:
-    """Return a minimal configuration. Its address and identity are never used."""
+    """Return the text of a minimal corosync.conf for one node. The address and identity in it are placeholders."""
     name = hostname.partition(".")[0] or f"node{node}"
     return (
         "totem {\n  version: 2\n  cluster_name: unknown\n  config_version: 0\n}\n"

@@ -47,17 +47,17 @@ _RENEWAL_TIMEOUT = 60.0
 
 
 class PeriodicTasks:
-    """Runs each task when it is due.
+    """Runs each of the daemon's periodic tasks when it is due.
 
-    config:       returns the active configuration.
-    abandon_join: restarts the daemon with the files that this host had before the join.
-    exists:       returns True if the tree contains the given file and is writable.
-    own_certificate: returns this node's own certificate and its key, or None.
-    values:       the status values to publish whenever they change: key -> function that returns the present one.
-    publish:      sends a status value to all nodes.
-    report:       reports a problem of this node, or that the problem is solved (server/handlers/cluster_problems.py).
-    state:        the state directory.
-    socket:       path of this daemon's local socket.
+    config:          returns the active configuration.
+    abandon_join:    restarts the daemon with the files that this host had before the join.
+    exists:          returns True if the tree is writable and contains the given file.
+    own_certificate: returns the certificate and key that the administrator has supplied for this node, or None.
+    values:          maps each status key to a function that returns its current value. Changes are published.
+    publish:         sends a status value to all nodes.
+    report:          reports or clears a problem of this node (server/handlers/cluster_problems.py).
+    state:           the state directory.
+    socket:          path of this daemon's local socket.
     """
 
     def __init__(
@@ -155,14 +155,14 @@ class PeriodicTasks:
             self._publish_at = self._loop.time() + PUBLISH_INTERVAL
 
     async def _check_disk(self) -> None:
-        """Report if the disk of the state directory is almost full."""
+        """Report a problem if the disk that holds the state directory is almost full."""
         with contextlib.suppress(OSError):
             found = await self._loop.run_in_executor(None, os.statvfs, self._state)
             me, free = self._config().me, found.f_bavail * found.f_frsize
             self._report("disk space", disk_problem(me, self._config().name_of(me), free, str(self._state)))
 
     async def _check_backup(self) -> None:
-        """Report if the daily backup has failed or is overdue."""
+        """Report a problem if the daily backup has failed or is overdue."""
         with contextlib.suppress(OSError):
             last, me = await self._loop.run_in_executor(None, daily_backup.read_last_run), self._config().me
             self._report("backup", backup_problem(me, self._config().name_of(me), last, time.time()))

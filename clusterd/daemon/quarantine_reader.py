@@ -20,17 +20,21 @@ _ON_THE_HOST = "run `clusterctl fs discarded` on this node"
 
 
 class QuarantineReader:
-    """Reads the quarantined files of this node. socket: path of this daemon's local socket."""
+    """Reads this node's quarantined files.
+
+    socket: path of this daemon's local socket.
+    """
 
     def __init__(self, socket: str) -> None:
         self._socket = socket
         self._one = asyncio.Lock()
 
     async def read(self, ident: str, path: str) -> Quarantined:
-        """Return the list of an item's files, or the content of one file.
+        """Return the list of files in a quarantined item, or the content of one file.
 
-        path: the file, or "" for the list.
-        Raises NoSuchEntry, TooLarge and Refused.
+        path: the file to read, or "" to list the files.
+        Raises NoSuchEntry if the item or file does not exist, and TooLarge if the result is too large.
+        Raises Refused for any other failure.
         """
         try:
             async with self._one:

@@ -1,11 +1,12 @@
 """Writes lasting changes of membership, quorum, links and stores to the cluster log, which all nodes share.
 
-Each change is logged once, not once per node. The lowest-numbered member of a ring reports membership and quorum, so
-each partition has one reporter. Each node reports its own store and links. It skips links to unreachable nodes,
-because all links to a stopped host are down.
+Each change is logged once, not once per node. The member with the lowest id reports membership and quorum changes, so
+each partition has one reporter. Each node reports on its own store and links. Links to an unreachable node are not
+reported individually, because all links to a stopped host are down.
 
-States are compared a second after a change, so shorter interruptions are not reported. After MAX_RECENT entries in an
-hour, changes are reported only every five minutes, so that an unstable cluster does not push out older entries.
+A change is logged only if it still holds a second later, so shorter interruptions do not appear. After MAX_RECENT
+entries in an hour, changes are logged only every five minutes. This keeps an unstable cluster from pushing older
+entries out of the log.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ WasWarning = Callable[[], bool | None]
 
 
 class Pace:
-    """Rate-limits cluster log entries by combining changes. compare: logs the changes since its last call."""
+    """Rate-limits cluster log entries by combining changes.
+
+    compare: a callback that logs whatever has changed since it was last called.
+    """
 
     def __init__(self, write: Write, later: Later, compare: Callable[[], None]) -> None:
         self._write = write
@@ -50,7 +54,7 @@ class Pace:
         self._recent = 0
 
     def schedule(self, delay: float = LASTING) -> None:
-        """Call `compare` after `delay` seconds, or later in an unstable cluster."""
+        """Call `compare` after `delay` seconds. Use a longer delay if many entries have been logged recently."""
         if not self._waiting:
             self._waiting = True
             self._later(delay if self._recent < MAX_RECENT else UNSTABLE, self._run)
@@ -87,8 +91,10 @@ def describe_members(
 ) -> str:
     """Describe which members have left, failed, restarted or joined, or return "" if there is nothing to report.
 
-    before, now: the members' incarnations. Removed nodes are omitted, because their removal is logged separately.
-    left:        see RingState.
+    Nodes that were removed from the cluster are omitted, because their removal is logged separately.
+
+    before, now: map each member to its incarnation, which changes when its daemon restarts.
+    left:        the absent nodes that have announced their departure.
     """
     gone = before.keys() & config.votes.keys() - now.keys()
     groups = {

@@ -1,8 +1,10 @@
-"""Reads and writes a node's small state files, in an order that survives a crash at any point.
+"""Reads and writes a node's small state files. The writes are ordered so that a crash at any point is safe.
 
-The list of removed nodes and the record of an unconfirmed change are written before corosync.conf, which contains
-neither. The keyring is written before the authkey. Otherwise, after a crash between the two writes, the daemon would
-mistake the new authkey for one that an administrator had installed.
+Two state files are written before corosync.conf: the list of removed nodes, and the record of an unconfirmed change.
+corosync.conf itself does not contain this information.
+
+The keyring is written before the authkey. Otherwise, after a crash between the two writes, the daemon would mistake
+the new authkey for one that an administrator had installed.
 """
 
 from __future__ import annotations
@@ -34,9 +36,9 @@ class StateFiles:
     """Writes the state files, the configuration and the keys.
 
     directory:   the state directory.
-    config, key: paths of the configuration and of the cluster key.
+    config, key: the paths of the configuration file and of the cluster key.
 
-    Invariant: a new configuration is not written while a file in _FIRST is being written.
+    Invariant: a new configuration is written only after pending writes to the state files in _FIRST have finished.
     """
 
     def __init__(self, writer: FileWriter | DiscardingWriter, directory: Path, config: Path, key: Path) -> None:
@@ -72,7 +74,10 @@ class StateFiles:
             self._writer.write(file, one, partial(written, file))
 
     def write_config(self, config: ClusterConfig) -> None:
-        """Write the new active configuration. Write the spare copy first, so a repair never restores an old version."""
+        """Write the new active configuration to corosync.conf.
+
+        The spare copy is written first, so that a repair from that copy never restores an old version.
+        """
         self._due = config if self._writing else None
         if self._due is None:
             self.write(last_config.NAME, last_config.encode(config))
@@ -108,7 +113,7 @@ def read_state(directory: Path, store: StoreImage, log: Log) -> SavedNode:
 
 
 def _read(path: Path, decode: Callable[[bytes], Kept], none: Kept, log: Log) -> Kept:
-    """Return the decoded file, or `none` if it is missing or damaged."""
+    """Read and decode a state file. Return the value passed as `none` if the file is missing or damaged."""
     data = read_state_file(path, log)
     try:
         return none if data is None else decode(data)

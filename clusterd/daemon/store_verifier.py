@@ -88,7 +88,10 @@ class StoreVerifier:
                     self._log.warning(f"store: {error}")
 
     async def verify(self) -> Verification:
-        """Read the files now, and repair them if necessary. Concurrent callers share one read. Raises Refused."""
+        """Verify the store's files now, and repair any damage.
+
+        Concurrent callers share a single verification. Raises Refused if the check cannot run.
+        """
         if self._running is None or self._running.done():
             self._not_before = time.monotonic() + RETRY
             self._running = asyncio.create_task(self._verify())
@@ -162,7 +165,10 @@ class StoreVerifier:
 
 
 def _read_last(root: Path) -> Verification | None:
-    """Return the saved result. Ignore unrepaired damage in it, because the files were checked at startup."""
+    """Return the saved result of the last verification, or None if there is none.
+
+    A result with unrepaired damage is ignored, because the files have been checked again at startup.
+    """
     try:
         found = json.loads(files.read_line(root / NAME) or "")
         last: Verification = {"time": float(found["time"]), "damage": found["damage"], "repaired": found["repaired"]}
@@ -172,7 +178,7 @@ def _read_last(root: Path) -> Verification | None:
 
 
 def _creation_time(root: Path) -> float:
-    """Return the Unix time at which the store's files were first written; now if there are none yet."""
+    """Return the Unix time at which the store's files were first written, or the current time if none exist yet."""
     try:
         return (root / "CURRENT").stat().st_mtime
     except OSError:

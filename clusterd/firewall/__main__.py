@@ -1,11 +1,11 @@
 """clusterd-firewall: opens the cluster's ports in this host's firewall for the other nodes.
 
-The service watches the daemon for the addresses in use, and the kernel for changes to the rules. It therefore restores
-its rules after an administrator has reloaded the firewall. While a configuration change is unconfirmed, the
+The service gets the cluster's addresses from the daemon, and the kernel notifies it when firewall rules change. If an
+administrator reloads the firewall, the service adds its rules again. While a configuration change is unconfirmed, the
 ports also stay open for the previous addresses.
 
-On SIGTERM, the service removes its rules, unless systemd is restarting it. If it is killed, the rules stay until
-its next start.
+On SIGTERM, the service removes its rules, unless systemd is restarting it. If the service is killed, the rules remain
+until it starts again.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Follower:
         self._published = ""
 
     async def follow_daemon(self) -> None:
-        """Read the addresses in use whenever they may have changed. Never returns."""
+        """Fetch the cluster's addresses from the daemon whenever they may have changed. Never returns."""
         while True:
             connected = False
             with contextlib.suppress(ClientError):
@@ -80,7 +80,7 @@ class Follower:
             self._moved.set()
 
     async def follow_rules(self) -> None:
-        """Adapt the firewall whenever its rules or the addresses have changed. Never returns."""
+        """Update the firewall whenever its rules or the cluster's addresses change. Never returns."""
         loop = asyncio.get_running_loop()
         while True:
             await self._changed.wait()
@@ -95,7 +95,7 @@ class Follower:
             self._moved.clear()
 
     def on_rules_changed(self, kernel: socket.socket) -> None:
-        """Handle messages from the socket of `watch_rules`."""
+        """Trigger a firewall update after the kernel has reported a rule change (see `watch_rules`)."""
         host.drain(kernel)
         self._changed.set()
 
@@ -113,7 +113,7 @@ class Follower:
         self._failed = failed
 
     async def _publish(self) -> None:
-        """Report the problem to the daemon, which shows it in `clusterctl status`."""
+        """Send the current firewall problem, if it has changed, to the daemon for `clusterctl status`."""
         if self._problem != self._published:
             try:
                 await self._client.set_value(FIREWALL_KEY, self._problem.encode())
@@ -136,9 +136,9 @@ class Follower:
 
 
 async def serve(path: str, kernel: socket.socket, log: Log) -> int:
-    """Serve until the process receives a signal. Return the exit code.
+    """Run the firewall service until the process receives a signal. Return the exit code.
 
-    kernel: the socket of `watch_rules`.
+    kernel: the socket on which the kernel reports rule changes (see `watch_rules`).
     """
     loop, stop, notify = asyncio.get_running_loop(), asyncio.Event(), Notifier()
     for number in (signal.SIGTERM, signal.SIGINT):

@@ -19,11 +19,11 @@ Entry = dict[str, Any]
 
 
 class Barrier(NamedTuple):
-    """The place in a base chain where a packet is dropped.
+    """The position in an nftables base chain where a packet is dropped.
 
     hook:    the chain's hook, such as input.
-    place:   the number of the rule that drops the packet, from 0, or the number of rules if it is the chain's policy.
-    general: True if the same rule also drops packets of other ports and other hosts.
+    place:   the index of the rule that drops the packet. If the policy drops it, this is the chain's length.
+    general: True if the same rule also drops packets for other ports and other hosts.
     """
 
     packet: Packet
@@ -43,9 +43,9 @@ def read_ruleset(output: str) -> list[Entry]:
 
 
 def find_barriers(entries: Iterable[Entry], packets: Collection[Packet]) -> Iterator[Barrier]:
-    """Yield the places where base chains drop these packets.
+    """Yield the positions at which base chains drop these packets.
 
-    Rules that only may drop a packet, such as rate limits, are ignored. Raises ValueError if the ruleset is invalid.
+    Rules that drop packets only sometimes, such as rate limits, are ignored. Raises ValueError for an invalid ruleset.
     """
     tables: dict[tuple[str, str], list[Entry]] = {}
     for entry in entries:
@@ -71,7 +71,7 @@ class _Rules:
         """The number of rules in each chain."""
 
     def end(self, chain: Chain, place: int, packet: Packet) -> bool:
-        """Return True if the rule at `place` certainly decides the packet's fate, by accepting or dropping it."""
+        """Return True if the rule at index `place` is certain to either accept or drop the packet."""
         return self._dropping.fate_by_rule(chain, place, packet) is Fate.DROPPED
 
     def may_drop(self, chain: Chain, place: int, packet: Packet) -> bool:
@@ -97,7 +97,7 @@ def _find_in_chain(chain: Entry, rules: _Rules, packets: Iterable[Packet]) -> It
 
 
 def _strangers(packet: Packet) -> tuple[Packet, Packet]:
-    """Return two non-cluster variants of a packet: one with other ports, and one with another peer."""
+    """Return two copies of a packet that are not cluster traffic: one with other ports, and one with another peer."""
     address = _STRANGERS[packet.family]
     return (
         packet._replace(source_port=_OTHER_PORT, target_port=_OTHER_PORT),

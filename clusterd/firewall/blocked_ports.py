@@ -11,9 +11,11 @@ from clusterd.host import interfaces
 
 
 def find_blocked_ports(address: str, ports: Sequence[int]) -> str:
-    """Return a warning with a remedy if the firewall drops connections to these TCP ports, or "".
+    """Check whether this host's firewall drops connections to these TCP ports.
 
-    address: this host's address that browsers use. The connections are assumed to come from the same network.
+    If it does, return a warning that includes the command to open them. Otherwise, return "".
+
+    address: the address at which browsers reach this host. They are assumed to connect from the same network.
     """
     with contextlib.suppress(OSError, subprocess.SubprocessError, ValueError):
         done = subprocess.run(["nft", "-j", "list", "ruleset"], capture_output=True, text=True, timeout=10, check=True)
@@ -24,10 +26,13 @@ def find_blocked_ports(address: str, ports: Sequence[int]) -> str:
 
 
 def check_ports(ruleset: str, saved: dict[str, str], packet: Packet, ports: Sequence[int]) -> str:
-    """Return the warning of `find_blocked_ports`. Raises ValueError.
+    """Check whether a firewall ruleset blocks any of these TCP ports.
 
-    ruleset, saved: see `PacketFilter`.
-    packet:         the first packet of a connection, for any port.
+    If it does, return a warning that includes the command to open them. Otherwise, return "".
+
+    ruleset, saved: the outputs of nft and iptables-save (see `PacketFilter`).
+    packet:         a sample of a connection's first packet. It is tested with each of `ports` as its destination.
+    Raises ValueError if the ruleset is invalid.
     """
     rules = PacketFilter(ruleset, saved)
     fates = {port: rules.fate(packet._replace(target_port=port)) for port in ports}
@@ -40,7 +45,10 @@ def check_ports(ruleset: str, saved: dict[str, str], packet: Packet, ports: Sequ
 
 
 def saved_rules() -> dict[str, str]:
-    """Return the rules of iptables by family, because nft does not show their details."""
+    """Return the output of `iptables-save` for each address family.
+
+    This is needed because nft does not show the details of iptables rules.
+    """
     found = {}
     for family, program in (("ip", "iptables-nft-save"), ("ip6", "ip6tables-nft-save")):
         with contextlib.suppress(OSError, subprocess.SubprocessError):
@@ -49,9 +57,11 @@ def saved_rules() -> dict[str, str]:
 
 
 def allow_ports(ports: list[str], chain: str, inward: bool, ufw: bool, protocol: str = "udp") -> str:
-    """Return the command that accepts these ports. ufw: True if ufw manages the rules of iptables.
+    """Return the shell command that opens these ports in the firewall.
 
-    The new rule must be the first one, because the chain's last rule may drop everything.
+    The command inserts its rule at the start of the chain, because the chain's last rule may drop everything.
+
+    ufw: True if ufw manages the iptables rules.
     """
     if ufw and chain.startswith("ip"):
         return f"ufw prepend allow {'' if inward else 'out '}{','.join(ports)}/{protocol}"

@@ -17,15 +17,16 @@ _TIMEOUT = 20.0
 
 
 class HostFirewall:
-    """Keeps this host's firewall open for the wanted packets. Does nothing without a firewall or without nft."""
+    """Keeps this host's firewall open for the cluster's packets. Does nothing if there is no firewall or no nft."""
 
     def __init__(self) -> None:
         self._zones_for: frozenset[Packet] | None = None  # the packets for which firewalld's zones are open
 
     def adapt(self, packets: frozenset[Packet]) -> list[str]:
-        """Open the firewall for exactly these packets, and remove the rules that clusterd added for any others.
+        """Open the firewall for these packets, and remove any rules that clusterd has added for other packets.
 
-        Return descriptions of the blocking rules that clusterd does not override. Raises Failed.
+        Return a description of each rule that still blocks the packets because clusterd does not override it.
+        Raises Failed if the rules cannot be read or changed.
         """
         if shutil.which("nft") is None:
             return []
@@ -53,7 +54,7 @@ def watch_rules() -> socket.socket:
 
 
 def drain(kernel: socket.socket) -> None:
-    """Discard all messages that have arrived."""
+    """Discard all pending messages on the socket that reports firewall rule changes."""
     while True:
         try:
             kernel.recv(1 << 16)

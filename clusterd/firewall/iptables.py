@@ -18,7 +18,10 @@ _MODULES = {"udp", "tcp", "icmp", "icmp6", "multiport", "conntrack", "state", "c
 
 
 def translate_rules(saved: str, family: str) -> list[dict[str, Any]]:
-    """Return the chains and rules of all tables. family: ip or ip6."""
+    """Translate the output of `iptables-save` into a list of chains and rules in nft's JSON format.
+
+    family: the address family, `ip` or `ip6`.
+    """
     found: list[dict[str, Any]] = []
     chains: set[str] = set()
     table = ""
@@ -40,7 +43,10 @@ def translate_rules(saved: str, family: str) -> list[dict[str, Any]]:
 
 
 def _translate_rule(words: list[str], family: str, chains: set[str]) -> list[Statement]:
-    """Return the statements of a rule. words: its options and their values."""
+    """Translate one iptables rule into nft statements.
+
+    words: the rule's options and their values.
+    """
     statements: list[Statement] = []
     operator = "=="
     while words:

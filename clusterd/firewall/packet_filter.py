@@ -61,12 +61,12 @@ class _Chain(NamedTuple):
 
 
 class _Outcome(NamedTuple):
-    """The possible effects of a rule or chain. Several are possible if a rule depends on unknown facts.
+    """The possible effects of a rule or chain on a packet. Several are possible if a rule depends on unknown facts.
 
-    accept:  it may accept the packet.
+    accept:  True if the packet may be accepted.
     drop:    the chain that may drop the packet, or None.
-    leave:   the chain may end without a decision.
-    proceed: the next rule may be evaluated.
+    leave:   True if the chain may end without a verdict.
+    proceed: True if evaluation may continue with the next rule.
     """
 
     accept: bool = False
@@ -82,10 +82,11 @@ class PacketFilter:
     """Evaluates a ruleset."""
 
     def __init__(self, ruleset: str, saved: Mapping[str, str] = MappingProxyType({})) -> None:
-        """Parse a ruleset.
+        """Parse a firewall ruleset.
 
         ruleset: the output of `nft -j list ruleset`.
-        saved:   the outputs of `iptables-save`, by family (ip, ip6). They replace the chains that have the same names.
+        saved:   the output of `iptables-save` for each family (ip, ip6). A chain in this output replaces the
+                 chain of the same name in `ruleset`.
         Raises ValueError if the ruleset is invalid.
         """
         self._chains: dict[tuple[str, str, str], _Chain] = {}
@@ -216,7 +217,7 @@ class PacketFilter:
 
 
 def _is_uncertain(kind: str, value: Any) -> bool:
-    """Return True if a statement may stop the evaluation of its rule, depending on unknown facts."""
+    """Return True if a statement acts as a condition that cannot be evaluated here, such as a rate limit."""
     if kind == "xt":  # an extension of iptables, whose options nft does not show
         return value is None or (value["type"] != "target" and value["name"] != "comment")
     return kind in _UNCERTAIN or (kind == "set" and "stmt" in value)  # fixed format

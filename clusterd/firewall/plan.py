@@ -1,12 +1,14 @@
 """Plans which rules to add to this host's firewall, and which to remove.
 
-nftables drops a packet if any base chain drops it, whatever the other chains accept. clusterd therefore inserts its
+nftables drops a packet if any base chain drops it, even if other chains accept it. clusterd therefore inserts its
 rules into each chain that would drop the cluster's packets, directly before the drop (barriers.py). Earlier rules keep
 their effect. A rule that specifically blocks the cluster's ports or members is not overridden.
 
-Each rule names one address, because iptables misreads rules with sets of addresses, and ufw uses iptables. A comment
-that starts with MARK identifies clusterd's rules. firewalld rewrites its own ruleset, so clusterd asks firewalld to add
-rich rules with the priority PRIORITY instead.
+Each inserted rule matches a single address. Address sets are avoided because iptables, which ufw uses, misreads them.
+clusterd's rules carry a comment that starts with MARK.
+
+firewalld rewrites its own ruleset, so rules are not inserted there directly. Instead, clusterd has firewalld add rich
+rules, whose priority is PRIORITY.
 """
 
 from __future__ import annotations
@@ -34,11 +36,11 @@ _ZONE = re.compile(r"(\S+)(?: \((.*)\))?")
 
 
 class Plan(NamedTuple):
-    """The changes that open a firewall for the wanted packets, and for no others.
+    """The changes that open a firewall for exactly the requested packets.
 
-    commands:  commands for `nft -j -f`, in one transaction; empty if nothing has to change.
+    commands:  the commands for `nft -j -f`, to be run as one transaction. Empty if nothing has to change.
     obstacles: one sentence for each rule that drops the cluster's packets and is not overridden.
-    firewalld: None without firewalld; otherwise, True if it drops the cluster's packets.
+    firewalld: whether firewalld drops the cluster's packets, or None if firewalld is not in use.
     """
 
     commands: list[dict[str, Any]]
@@ -47,9 +49,9 @@ class Plan(NamedTuple):
 
 
 def find_packets(links: Iterable[Link], interfaces: Mapping[str, str]) -> frozenset[Packet]:
-    """Return a packet from and a packet to each other node, on each link.
+    """Return one incoming and one outgoing sample packet for each other node on each link.
 
-    interfaces: the name of the interface that has each of this host's addresses.
+    interfaces: local IP address -> the name of its interface.
     """
     found = set()
     for row in links:
@@ -62,13 +64,16 @@ def find_packets(links: Iterable[Link], interfaces: Mapping[str, str]) -> frozen
 
 
 def _split(address: str) -> tuple[str, int]:
-    """Split `10.0.0.1:5405` or `[fe80::1%eth0]:5405` into address, without its scope, and port. Raises ValueError."""
+    """Split an address such as `10.0.0.1:5405` or `[fe80::1%eth0]:5405` into IP address and port.
+
+    An IPv6 scope such as `%eth0` is dropped. Raises ValueError if the address is invalid.
+    """
     ip, _, port = address.rpartition(":")
     return str(ipaddress.ip_address(ip.strip("[]").partition("%")[0])), int(port)
 
 
 def plan_rules(ruleset: str, packets: Collection[Packet]) -> Plan:
-    """Return the changes that make a ruleset accept these packets, and remove clusterd's outdated rules.
+    """Plan the firewall changes that let these packets through and that remove clusterd's outdated rules.
 
     ruleset: the output of `nft -j list ruleset`.
     Raises ValueError if the ruleset cannot be read.
@@ -111,7 +116,7 @@ def plan_rules(ruleset: str, packets: Collection[Packet]) -> Plan:
 
 
 def _insert(chain: Chain, handles: list[int], place: int, packet: Packet) -> dict[str, Any]:
-    """Return the command that accepts a packet at this place among the other rules of a chain."""
+    """Return the nft command that inserts a rule accepting this packet at index `place` of a chain."""
     field, address = ("saddr", packet.source) if packet.inward else ("daddr", packet.target)
     expression: list[dict[str, Any]] = [
         _match(packet.family, field, address),

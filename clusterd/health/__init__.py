@@ -1,1 +1,1 @@
-"""Judges the state of a cluster: its problems, its verdict, and which failures it survives."""
+"""Assesses a cluster's health: its problems, whether it has quorum, and which failures it can survive."""

@@ -1,6 +1,6 @@
-"""Formats the arbiter's status (clusterd/qnetd/status.py) for people.
+"""Formats the arbiter's status (clusterd/qnetd/status.py) as readable text.
 
-It needs no library for tables, because the arbiter's host has none.
+This module does not use a table library, because none is installed on the arbiter's host.
 """
 
 from __future__ import annotations
@@ -52,7 +52,10 @@ def _verdict(cluster: Mapping[str, Any]) -> str:
 
 
 def _is_majority(node: Mapping[str, Any]) -> bool:
-    """Return True if the node's partition has more than half of the nodes. The arbiter's record is then irrelevant."""
+    """Return True if the node's partition contains more than half of the configured nodes.
+
+    In that case, the arbiter's record of which nodes have the newest writes is irrelevant.
+    """
     return 2 * len(node["members"]) > len(node["configured"])
 
 

@@ -1,9 +1,10 @@
-"""Reports this daemon's version and clock to all nodes every ten seconds.
+"""Reports this daemon's version and clock time to all nodes every ten seconds.
 
-Reports are sent as metrics, because metrics are stored with their arrival time. The offset between two clocks is the
-reported time minus the arrival time, plus the ring's delay (about a millisecond). If a report has to wait for a new
-ring, its offset is too small. Of the last two offsets, the larger one is therefore the more accurate. Older offsets
-prove nothing, because the clock may have been set back since.
+Reports are sent as metrics, because metrics are stored with their arrival time. The receiver estimates the clock offset
+as the reported time minus the arrival time. The ring's delay makes this estimate about a millisecond too low.
+
+If a report is delayed while a new ring forms, the estimate is lower still. The receiver therefore uses the larger of
+the last two estimates. It ignores older ones, because the clock may have been set back since.
 """
 
 from __future__ import annotations
@@ -33,9 +34,9 @@ class ReportedClock(NamedTuple):
 
 
 def read_reports(lines: Iterable[tuple[float, str]]) -> ReportedClock | None:
-    """Evaluate a node's reports. Return None if there is no valid report.
+    """Derive a node's version and clock offset from its reports. Return None if there is no valid report.
 
-    lines: (arrival time by this node's clock, text), oldest first.
+    lines: the reports as (arrival time, text), oldest first. The times come from this node's clock.
     """
     version, ahead, last = "", list[float](), float("-inf")
     for received, text in lines:
@@ -50,6 +51,10 @@ def read_reports(lines: Iterable[tuple[float, str]]) -> ReportedClock | None:
 
 
 def publish_clock(set_value: Callable[[str, bytes], None], node: str, version: str, unix_time: float) -> None:
-    """Send one report for the node with this name. set_value: sets a status value; may raise Refused."""
+    """Publish a node's clusterd version and clock time once.
+
+    set_value: a function that sets a status value. If it raises Refused, the report is skipped.
+    node:      the node's name.
+    """
     with suppress(Refused):  # this node's other status values have used up the available space
         set_value(f"{PREFIX}{KEY}{node}", f"{version}:{unix_time:.3f}".encode())

@@ -24,7 +24,7 @@ _REASONS = {reason.name.lower(): f"it {text}" for reason, text in EXPLANATIONS.i
 
 
 def summarize(status: Status) -> str:
-    """Return a summary that includes the arbiter, or "" if votes alone describe the situation."""
+    """Return a quorum summary that accounts for the arbiter, or "" if the plain vote count should be shown instead."""
     device, quorum = status.get("qdevice"), status["quorum"]
     if device is None or not device["host"] or not device["votes"] or not quorum["members"]:
         return ""
@@ -42,7 +42,7 @@ def summarize(status: Status) -> str:
 
 
 def nodes_without_arbiter(status: Status) -> list[Node]:
-    """Return the online nodes that do not get the arbiter's vote directly, but count it through other members."""
+    """Return the online nodes that get the arbiter's vote only through other members, not directly."""
     return [node for node in status["nodes"] if node["online"] and "NV" in (node.get("qdevice") or "").split(",")]
 
 
@@ -91,7 +91,7 @@ def needed_holders(status: Status, device: QuorumDevice) -> list[str]:
 
 
 def describe_votes(status: Status, device: QuorumDevice) -> str:
-    """Return the number of the device's votes, and the reason if it has none."""
+    """Return the quorum device's number of votes as text. If that number is 0, append the reason."""
     if device["votes"]:
         return str(device["votes"])
     if sum(node["votes"] for node in status["nodes"]) % 2:
@@ -105,9 +105,9 @@ def _names(status: Status, nodes: Sequence[int]) -> list[str]:
 
 
 def witness_problem(status: Status, repair_hint: str | None = None) -> Problem | None:
-    """Return a problem if this partition lacks the newest writes, or if the arbiter has no record of who has them.
+    """Return a problem if this partition lacks the newest writes, or if the arbiter has no record of them.
 
-    repair_hint: the fix to suggest if those writes were in a member's damaged store.
+    repair_hint: the fix to suggest if the newest writes were in a member's damaged store.
     """
     device = status.get("qdevice")
     witness = None if device is None else device["witness"]
@@ -131,7 +131,10 @@ def witness_problem(status: Status, repair_hint: str | None = None) -> Problem |
 def connection_problem(
     device: QuorumDevice | None, me: int, name_of: Callable[[int], str], now: float
 ) -> Problem | None:
-    """Return the problem if this node has no connection to its arbiter. now: Unix time."""
+    """Return a problem if this node has no connection to its arbiter.
+
+    now: the current Unix time.
+    """
     if device is None or device["state"] in ("connected", "off") or now - device["since"] < REPORT_DELAY:
         return None
     cause = f"no connection to the arbiter {device['host']}: {device['reason'] or 'no answer'}"[:_MAX_CAUSE]
@@ -143,7 +146,10 @@ def connection_problem(
 
 
 def cannot_write(device: QuorumDevice) -> bool:
-    """Return True if the arbiter reports that its disk does not work. A daemon of version 0.3.0 lacks the field."""
+    """Return True if the arbiter reports that it cannot write to its disk.
+
+    Daemons of version 0.3.0 do not provide this information, so the result is False for them.
+    """
     return device["witness"] is not None and device["witness"].get("can_write") is False
 
 
@@ -156,7 +162,10 @@ def disk_problem(device: QuorumDevice | None) -> Problem | None:
 
 
 def describe_disk(device: QuorumDevice) -> str:
-    """Return the state of the arbiter's disk and record, or "" if it has not answered or keeps no record."""
+    """Describe whether the arbiter's disk works, and whether the arbiter has a record of this cluster.
+
+    Return "" if the arbiter has not answered or does not keep records.
+    """
     witness = device["witness"]
     if witness is None:
         return ""
@@ -180,7 +189,7 @@ def setup_command(device: QuorumDevice) -> str:
 
 
 def join_connection_problems(found: Sequence[Problem], name_of: Callable[[int], str]) -> list[Problem]:
-    """Return the problems, merging those in which several nodes cannot reach the arbiter for the same reason."""
+    """Return the problems, with arbiter connection failures merged into one problem if they have the same cause."""
     groups: dict[tuple[str, str, str | None], list[Problem]] = {}
     for one in found:
         if "cause" in one:

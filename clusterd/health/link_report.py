@@ -26,7 +26,10 @@ _UNKNOWN = 0xFFFF  # latency
 
 
 class ReportedLink(NamedTuple):
-    """A path from the reporting node to a peer. since: Unix time at which the state began."""
+    """A network path from the reporting node to a peer.
+
+    since: the Unix time at which the path entered its current state.
+    """
 
     peer: int
     link: int
@@ -38,7 +41,10 @@ class ReportedLink(NamedTuple):
 
 
 def encode(rows: Iterable[PathRow], unix_time: Callable[[float], float]) -> bytes:
-    """Return the status value: the size of a row, then the rows. unix_time: converts a row's `since`."""
+    """Encode a link report: one byte with the row size, followed by the rows.
+
+    unix_time: converts a row's `since` field to Unix time.
+    """
     return bytes([_ROW.size]) + b"".join(
         _ROW.pack(
             row.peer,
@@ -67,11 +73,11 @@ def decode(data: bytes) -> list[ReportedLink]:
 
 
 class LinkReport:
-    """Publishes this node's report.
+    """Publishes the state of this node's links to the other nodes.
 
-    rows:      returns the paths.
-    unix_time: converts a time on the cores' clock to Unix time.
-    set_value: sets a status value; may raise Refused.
+    rows:      returns the current state of all network paths.
+    unix_time: converts a time on the protocol cores' clock to Unix time.
+    set_value: sets a status value. It may raise Refused.
     """
 
     def __init__(

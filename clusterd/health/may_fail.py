@@ -36,7 +36,7 @@ _FIXES = {
 
 
 def describe_obstacle(status: Status) -> str:
-    """Explain in a clause why the cluster tolerates fewer failures than its votes allow; "" if only votes limit it."""
+    """Return a phrase that explains what limits fault tolerance, or "" if the number of votes is the only limit."""
     tolerance = status.get("tolerance")
     if tolerance is None or tolerance["obstacle"] not in _CAUSES:
         return ""
@@ -47,8 +47,8 @@ def describe_obstacle(status: Status) -> str:
 def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: bool = False) -> str:
     """Return a sentence about which nodes may fail without stopping writes, or "" if the cluster cannot write.
 
-    after_list:   True if the preceding sentence names the nodes, so that this one can refer to them as "them".
-    with_arbiter: True if the preceding sentence also names the arbiter.
+    after_list:   True if the sentence will follow a list of the nodes. It then refers to the nodes as "them".
+    with_arbiter: True if that list also includes the arbiter.
     """
     nodes, count = status["may_fail"]["nodes"], status["tolerance"]["count"]
     if status["tolerance"]["obstacle"] == "no_writes":
@@ -69,7 +69,10 @@ def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: b
 
 
 def tolerance_problem(status: Status) -> Problem | None:
-    """Return a warning if the cluster tolerates fewer failures than its votes allow, and no other problem shows why."""
+    """Return a warning if the cluster tolerates fewer node failures than its votes would allow.
+
+    Return None if another problem already reports the cause.
+    """
     fix = _FIXES.get(status["tolerance"]["obstacle"])
     if fix is None:
         return None

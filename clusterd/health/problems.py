@@ -60,7 +60,10 @@ NameOf = Callable[[int], str]
 
 
 def error(check: str, node: int | None, text: str, fix: str | None, *, code: str, since: float = 0.0) -> Problem:
-    """Return a problem that needs action now. since: Unix time; by default, when it is first noticed (onsets.py)."""
+    """Return a problem that requires immediate action.
+
+    since: the Unix time at which the problem began. The default is the time when it is first noticed (onsets.py).
+    """
     return {"severity": "error", "node": node, "text": text, "fix": fix, "check": check, "code": code, "since": since}
 
 
@@ -78,12 +81,12 @@ class FailedLink(NamedTuple):
 
 
 class NodeReport(NamedTuple):
-    """The problems that only one node can see.
+    """The problems that one node publishes because the other nodes cannot detect them.
 
     restart: the settings that take effect only after this node restarts.
     fencing: the connected programs that can fence nodes.
-    lossy:   (link, peer) for each path to a member that loses many packets.
-    onsets:  when the cluster's problems began, according to this node (onsets.py).
+    lossy:   a (link, peer) pair for each path with high packet loss to another member.
+    onsets:  the time at which each of the cluster's problems began, according to this node (onsets.py).
     """
 
     links: tuple[FailedLink, ...] = ()
@@ -94,7 +97,7 @@ class NodeReport(NamedTuple):
     lossy: tuple[tuple[int, int], ...] = ()
 
     def encode(self) -> bytes:
-        """Return the status value; empty if there is nothing to report."""
+        """Encode the report for publishing to the other nodes. The result is empty if there is nothing to report."""
         if self == NodeReport():
             return b""
         links = [(link, peer, reason[:_MAX_REASON]) for link, peer, reason in self.links[:_MAX_LINKS]]
@@ -143,7 +146,10 @@ def _read_time(found: object) -> float:
 
 
 def postpone_fixes(found: Iterable[Problem], status: Status) -> list[Problem]:
-    """Return the problems. Without quorum, prefix each fix that changes the cluster with "First restore the quorum"."""
+    """Return the problems, with their suggested fixes adjusted if the cluster has no quorum.
+
+    A fix that changes the cluster needs quorum, so it gets the prefix "First restore the quorum".
+    """
     return [
         {**one, "fix": after_quorum(one["fix"], status)} if one["fix"] and one["code"] in _FIXED_BY_CHANGES else one
         for one in found
@@ -167,7 +173,10 @@ def sort_problems(found: Iterable[Problem]) -> list[Problem]:
 
 
 def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Problem]:
-    """Return the problems with membership, quorum and files. paths: a failed path to each node that has one."""
+    """Return the problems that concern membership, quorum and the replicated files.
+
+    paths: maps each node to one failed network path to it. Nodes without a failed path are omitted.
+    """
     cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
     if removed := cluster.get("removed"):
         text = f"{removed['by']} removed this node from the cluster"
@@ -215,7 +224,7 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
 
 
 def gives_way(status: Status) -> bool:
-    """Return True if this node stays outside the others' ring because of its disk."""
+    """Return True if this node is staying out of the cluster's ring because its disk has failed."""
     return any(node["local"] and node.get("gives_way") for node in status["nodes"])
 
 
@@ -256,7 +265,12 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
 
 
 def describe_path(path: PathRow, me: str) -> str:
-    """Explain why a path is down, naming the nodes so that any node can show the text. me: the path's source node."""
+    """Explain why a network path is down.
+
+    The text refers to nodes by name, so it is correct on any node that displays it.
+
+    me: the name of the node at which the path starts.
+    """
     texts: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: f"{path.name} does not receive {me}'s packets on link {path.link}",
         PathCode.WRONG_KEY: f"{path.name} and {me} use different cluster keys",
@@ -286,7 +300,10 @@ def _store_problems(status: Status) -> list[Problem]:
 
 
 def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Problem]:
-    """Return the failed and the lossy links between members. reports: the reports of all members."""
+    """Return warnings for the links between members that are down or lose many packets.
+
+    reports: the NodeReport of each member.
+    """
     failed: dict[int, dict[tuple[int, int], str]] = {}
     lossy: dict[int, dict[tuple[int, int], str]] = {}
     for node, report in sorted(reports.items()):
@@ -310,10 +327,13 @@ def link_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list[Pr
 def _group_pairs(
     link: int, trouble: str, pairs: dict[tuple[int, int], str], members: list[int], name_of: NameOf
 ) -> Iterable[tuple[int | None, str]]:
-    """Yield (node id or None, message) for a faulty link: once if all pairs are affected, otherwise per node or pair.
+    """Yield the messages for a faulty link, combining the affected pairs of nodes where possible.
+
+    If the link is faulty between all nodes, a single message covers the cluster. If it is faulty between one node and
+    all others, a single message covers that node. Each result is (that node's id or None, message).
 
     trouble: the verb phrase for the messages, such as `is down`.
-    pairs:   each affected pair of nodes -> the reason, or "".
+    pairs:   maps each affected pair of nodes to the reason, which may be "".
     """
     if len(members) > 2:
         if len(pairs) == len(list(combinations(members, 2))):
@@ -333,7 +353,7 @@ def _group_pairs(
 
 
 def _common(reasons: Iterable[str]) -> str:
-    """Return the reason after a colon if all reasons are the same, otherwise an empty string."""
+    """Return the message suffix ": reason" if all reasons are the same, otherwise ""."""
     found = set(reasons)
     return f": {found.pop()}" if len(found) == 1 and "" not in found else ""
 
@@ -355,7 +375,10 @@ def restart_problems(reports: Mapping[int, NodeReport], name_of: NameOf) -> list
 
 
 def fencing_problem(reports: Mapping[int, NodeReport], token: float, name_of: NameOf) -> Problem | None:
-    """Return a problem if the token timeout is too short for the programs that can fence nodes. token: seconds."""
+    """Return a problem if the token timeout is too short for the programs that can fence nodes.
+
+    token: the token timeout in seconds.
+    """
     programs = sorted({program for report in reports.values() for program in report.fencing})
     if not programs or token >= FENCING_TOKEN:
         return None
@@ -366,9 +389,11 @@ def fencing_problem(reports: Mapping[int, NodeReport], token: float, name_of: Na
 
 
 def clock_problems(ahead: Mapping[int, float], name_of: NameOf) -> list[Problem]:
-    """Return a problem for each wrong clock. ahead: seconds by which each node's clock is ahead of this node's.
+    """Return a problem for each node whose clock is wrong.
 
-    If the clocks of more than half of the nodes agree, they are considered right.
+    If more than half of the clocks agree with each other, those clocks are considered correct.
+
+    ahead: the number of seconds by which each node's clock is ahead of this node's.
     """
     if len(ahead) < 2:
         return []
@@ -393,7 +418,10 @@ def clock_problems(ahead: Mapping[int, float], name_of: NameOf) -> list[Problem]
 
 
 def version_problems(versions: Mapping[int, str], name_of: NameOf) -> list[Problem]:
-    """Return a warning if not all nodes run the same version. versions: the known versions by node."""
+    """Return a warning if the nodes run different versions of clusterd.
+
+    versions: the version of each node, if known.
+    """
     nodes: dict[str, list[str]] = {}
     for node, version in sorted(versions.items()):
         nodes.setdefault(version, []).append(name_of(node))
@@ -405,7 +433,10 @@ def version_problems(versions: Mapping[int, str], name_of: NameOf) -> list[Probl
 
 
 def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> list[Problem]:
-    """Return a problem for each member that cannot read the files. levels: the store level that each supports."""
+    """Return a problem for each member whose version of clusterd is too old to read the replicated files.
+
+    levels: the highest store level that each member supports.
+    """
     return [
         error(
             "versions",
@@ -423,7 +454,10 @@ def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> l
 
 
 def store_problem(node: int, name: str, state: str, way_out: str | None) -> Problem:
-    """Return the problem of a node whose store is `damaged` or has a `disk_error`. way_out: see `repair_hint`."""
+    """Return the problem to report for a node whose store is in the state `damaged` or `disk_error`.
+
+    way_out: the fix to suggest if no other node can restore the damaged store (see `repair_hint`).
+    """
     if state == "damaged":
         outlook = "no other node can restore them now" if way_out else "the other nodes are restoring them"
         fix = way_out or f"on {name}: clusterctl doctor"
@@ -432,10 +466,10 @@ def store_problem(node: int, name: str, state: str, way_out: str | None) -> Prob
 
 
 def repair_hint(best: str, absent: list[str]) -> str:
-    """Return what to do about damaged stores that no member can restore.
+    """Return the suggested fix for damaged stores that no member can restore.
 
-    best:   the member on which a recovery loses least.
-    absent: the configured nodes that are not members.
+    best:   the member on which a recovery would lose the least data.
+    absent: the configured nodes that are not currently members.
     """
     if not absent:
         return f"on {best}: clusterctl recover"
@@ -443,7 +477,7 @@ def repair_hint(best: str, absent: list[str]) -> str:
 
 
 def unrepaired_problem(node: int, name: str, damage: str) -> Problem:
-    """Return the problem of a node whose store is intact only in memory."""
+    """Return the problem to report for a node whose store is damaged on disk but still intact in memory."""
     text = f"the files on {name} are intact only in memory: {damage}"
     fix = f"on {name}: clusterctl backup FILE, then check the disk and run clusterctl doctor --deep"
     return error("store", node, text, fix, code="store_unrepaired")
@@ -465,7 +499,10 @@ def certificate_problem(node: int, name: str, reason: str) -> Problem:
 
 
 def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
-    """Return the problem for another program's attempt to add `newcomer`. address: the refusing node's address."""
+    """Return a warning that a program other than clusterctl has tried to add the host `newcomer` to the cluster.
+
+    address: the address of the node that refused the attempt.
+    """
     text = f"another program tried to add {newcomer}, which only clusterctl can do"
     return warning("programs", node, text, f"on {newcomer}: clusterctl join {address}", code="foreign_join")
 
@@ -476,7 +513,10 @@ def firewall_problem(node: int, name: str, reason: str) -> Problem:
 
 
 def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Problem | None:
-    """Return a problem if a node's daily backup has failed or is overdue. now: Unix time."""
+    """Return a problem if a node's daily backup has failed or is overdue.
+
+    now: the current Unix time.
+    """
     fix = f"On {name}: journalctl -u clusterd-backup; remove the cause, then systemctl start clusterd-backup"
     if last is not None and last.failed:
         return error("backup", node, f"the last backup on {name} failed", fix, code="backup_failed", since=last.time)
@@ -487,7 +527,10 @@ def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Pr
 
 
 def disk_problem(node: int, name: str, free: int, directory: str) -> Problem | None:
-    """Return a problem if the disk of the state directory is almost full. free: bytes."""
+    """Return a problem if the disk that holds the state directory is almost full.
+
+    free: the free space in bytes.
+    """
     if free >= LOW_SPACE:
         return None
     make = error if free < MIN_SPACE else warning

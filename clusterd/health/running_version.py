@@ -24,7 +24,7 @@ class RunningVersion(NamedTuple):
     build: str | None = None
 
     def encode(self) -> bytes:
-        """Return the status value."""
+        """Encode the version information as JSON, for publishing to the other nodes."""
         return json.dumps(self._asdict()).encode()
 
     @classmethod

@@ -1,4 +1,4 @@
-"""Summarizes whether the cluster is quorate, which failures it can survive, or which nodes must return."""
+"""Summarizes the quorum: whether the cluster has it, which failures it can survive, or which nodes it still needs."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _MAX_SIMULATED = 5
 
 
 def cluster_state(status: Status, options: QuorumOptions) -> ClusterState:
-    """Return the state from which to predict failures. The node must be a member of a ring."""
+    """Convert a node's status to the input for predicting the effect of failures. The node must be in a ring."""
     quorum, votes = status["quorum"], status["quorum"]["votes"]
     # Members that are no longer in the nodelist have no votes.
     listed = {node["id"]: node["votes"] for node in status["nodes"] if node["online"]}
@@ -32,13 +32,20 @@ def cluster_state(status: Status, options: QuorumOptions) -> ClusterState:
 
 
 class VerdictSummary:
-    """Builds the quorum summary of `status`. Caches the nodes that quorum lacks, for the same votes and options."""
+    """Builds the quorum summary that `clusterctl status` shows.
+
+    Part of the summary lists the nodes that must rejoin to restore quorum. That part is cached until the votes or the
+    quorum options change.
+    """
 
     def __init__(self) -> None:
         self._known: tuple[object, str] = (None, "")
 
     def text(self, status: Status, options: QuorumOptions) -> str:
-        """Return the summary of a node's status. options: the quorum options of the active configuration."""
+        """Return the quorum summary for a node's status.
+
+        options: the quorum options of the active configuration.
+        """
         quorum, cluster, store = status["quorum"], status["cluster"], status["store"]
         if removed := cluster.get("removed"):
             return f"{removed['by']} removed this node from the cluster, which continues without it."
@@ -80,7 +87,10 @@ def _describe_return(standing: ClusterState, options: QuorumOptions, name_of: Ca
 
 
 def _needed(standing: ClusterState, options: QuorumOptions, name_of: Callable[[int], str]) -> int:
-    """Return the minimum number of absent nodes that must return; 0 if it is unknown or returning would not help."""
+    """Return the minimum number of absent nodes that must rejoin to restore quorum.
+
+    Return 0 if the number is unknown, or if their return would not restore quorum.
+    """
     if not _is_plain(options):
         small = len(options.votes) <= _MAX_SIMULATED
         return QuorumForecast(options, standing, name_of).nodes_needed_to_return() if small else 0

@@ -9,11 +9,11 @@ from cryptography.x509.oid import ExtendedKeyUsageOID
 
 
 class CertificateFields(NamedTuple):
-    """The fields of a certificate that decide whether it can be served.
+    """The fields that determine whether a web server can use a certificate.
 
-    names:       its host names in lower case, with wildcards.
+    names:       its host names in lower case, including wildcard names.
     start, end:  the Unix times between which it is valid.
-    for_servers: False if its extensions make clients refuse it from a server, even if they trust it.
+    for_servers: False if its extensions rule out use as a server certificate, even for clients that trust it.
     """
 
     names: frozenset[str]
@@ -41,7 +41,7 @@ def read_certificate(chain: bytes) -> CertificateFields:
 
 
 def _allows_servers(extension: x509.Extension[x509.ExtensionType]) -> bool:
-    """Return False if a client must refuse a server whose certificate has this extension (RFC 5280, 4.2)."""
+    """Return False if this extension rules out using the certificate for a TLS server (RFC 5280, 4.2)."""
     value = extension.value
     if isinstance(value, x509.ExtendedKeyUsage):
         return ExtendedKeyUsageOID.SERVER_AUTH in value

@@ -27,12 +27,14 @@ def start_detached(command: Sequence[str], **options: Any) -> subprocess.Popen[b
 
 
 def start_child(command: Sequence[str], *, trusted: bool, **options: Any) -> subprocess.Popen[bytes]:
-    """Start a child of the daemon without input, at ordinary priority and without capabilities. Raises OSError.
+    """Start a child process of the daemon at normal priority, with no standard input and no capabilities.
 
-    Do not call this on the event loop's thread, which needs its capabilities to re-execute the daemon on a restart.
+    Do not call this on the event loop's thread. The calling thread can no longer pass on its capabilities, and the
+    loop's thread needs to do so when it re-executes the daemon.
 
-    trusted: the program is part of clusterd. If not, it runs as `nobody` when the daemon runs as root.
-    options: for Popen.
+    trusted: True if the program is part of clusterd. If the daemon runs as root, other programs run as `nobody`.
+    options: keyword arguments for Popen.
+    Raises OSError if the process cannot be started.
     """
     kernel.clear_ambient_capabilities()
     if os.sched_getscheduler(0) == os.SCHED_RR:  # the thread keeps its priority, because the loop may wait for it

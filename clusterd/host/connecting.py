@@ -1,4 +1,4 @@
-"""Opens TCP connections to other hosts within a time limit, and explains why one has failed."""
+"""Opens TCP connections to other hosts within a time limit, and explains connection failures."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _T = TypeVar("_T")
 
 
 def open_connection(host: str, port: int) -> socket.socket:
-    """Return a TCP connection. Raises OSError and Timeout."""
+    """Open a TCP connection. Raises OSError if the attempt fails, and Timeout if it exceeds the overall time limit."""
     return connect_within(host, port, lambda: socket.create_connection((host, port), CONNECT_TIMEOUT))
 
 
@@ -26,7 +26,10 @@ def connect_within(host: str, port: int, connect: Callable[[], _T]) -> _T:
 
 
 def connection_error(host: str, port: int, error: Exception, service: str = "clusterd-web") -> Failed:
-    """Return the error for a host that cannot be reached. service: the program that should listen there."""
+    """Return an error that explains why a connection to a host has failed.
+
+    service: the program that should be listening on that port.
+    """
     if missing := resolver.missing_interface(host):
         return Failed(f"{host}: this host has no interface {missing}", "to list the interfaces, run `ip link`")
     if isinstance(error, socket.gaierror):

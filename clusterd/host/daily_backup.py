@@ -1,6 +1,7 @@
-"""Reads the outcome of this host's daily backup, from files that the daemon's user can see.
+"""Reads the outcome of this host's daily backup from files that the daemon's user can read.
 
-clusterd-backup.service writes systemd's result of each run to a file, which also covers timeouts and crashes.
+After each run, clusterd-backup.service writes systemd's result for that run to a file. Timeouts and crashes are
+therefore recorded too.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ MAX_AGE = 2 * 86400.0
 
 
 class LastRun(NamedTuple):
-    """The last daily backup. time: Unix time when it ended, or when the timer was enabled if none has run."""
+    """The outcome of the last daily backup.
+
+    time: the Unix time at which the backup ended. If none has run yet, this is when the backup timer was enabled.
+    """
 
     failed: bool
     time: float

@@ -29,8 +29,11 @@ def run_command(
 ) -> subprocess.CompletedProcess[str]:
     """Run a program without input, and return its exit status and output. Kill it after `timeout` seconds.
 
-    changes: True if the program changes something. options: for Popen.
-    Raises OSError, and after the timeout OutcomeUnknown if `changes` is True, else Timeout.
+    changes: True if the program has side effects.
+    options: keyword arguments for Popen.
+
+    Raises OSError if the program cannot be started.
+    On a timeout, raises OutcomeUnknown if `changes` is True, and Timeout otherwise.
     """
     pipes: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     process = subprocess.Popen(command, errors="replace", **pipes, **options)

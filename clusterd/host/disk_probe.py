@@ -1,7 +1,7 @@
 """Tests whether a disk accepts writes, using a separate process.
 
-A thread that waits for a frozen or hanging disk cannot be killed, and its process cannot exit. So a command that only
-checks a disk leaves the writing to a process that it can abandon.
+A thread that is blocked on a frozen or hung disk cannot be killed, and it keeps its process from exiting. The test
+writes are therefore made by a child process, which the calling command can abandon.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ _HINT = "check this disk and the kernel log"
 
 
 def time_writes(directory: Path, count: int) -> list[float]:
-    """Make small writes in a directory, with its owner's rights, and return the seconds that each fsync took.
+    """Make small test writes in a directory, and return the duration of each fsync in seconds.
 
-    Leaves no file behind. Raises Failed.
+    The writes use the permissions of the directory's owner, and leave no file behind.
+    Raises Failed if a write fails or the disk does not respond.
     """
     from clusterd.control.client_errors import Failed
 

@@ -25,8 +25,8 @@ _DUPLICATE = 0x08  # IFA_F_DADFAILED
 def find_duplicates(addresses: Mapping[str, str]) -> dict[str, str]:
     """Return the addresses that another machine also uses, each with that machine's hardware address.
 
-    addresses: this host's addresses, each with its interface. Only Ethernet interfaces are checked.
-    Raises OSError, which is a PermissionError for ordinary users.
+    addresses: maps each of this host's addresses to its interface. Only Ethernet interfaces are checked.
+    Raises OSError if the probes cannot be sent. For unprivileged users, the error is a PermissionError.
     """
     found = _failed_ipv6(set(addresses))
     wanted = {socket.inet_aton(ip): (ip, name) for ip, name in addresses.items() if ":" not in ip}

@@ -30,10 +30,14 @@ _read_all = cache(importlib.metadata.entry_points)  # each call reads the metada
 class ProblemSource(NamedTuple):
     """Finds the problems of an add-on service that publishes a status value on each node.
 
-    files:  takes the status and the text of `.vmlist`, and returns the paths of at most 100 files that `find` needs.
-    find:   takes the status, the nodes' values, and path -> text for `.vmlist` and for those files that exist.
-    checks: a `module:attribute` reference to more rows for CHECKS in admin/doctor/run.py. `status` does not import it.
-    `files` and `find` are called only if some node has published the value.
+    files:  a function that returns the paths of the files that `find` needs, at most 100. It receives the cluster's
+            status and the text of `.vmlist`.
+    find:   a function that returns the problems. It receives the status, the values that the nodes have published, and
+            the text of each file by path. The files are `.vmlist` and those of the requested files that exist.
+    checks: a `module:attribute` reference to additional doctor checks (rows for CHECKS in admin/doctor/run.py).
+            `clusterctl status` does not import that module.
+
+    `files` and `find` are called only if at least one node has published the status value.
     """
 
     key: str
@@ -43,7 +47,10 @@ class ProblemSource(NamedTuple):
 
 
 def entry_points(group: str) -> dict[str, str]:
-    """Return the name and the reference, `module` or `module:attribute`, of each entry point in `clusterd.GROUP`."""
+    """Return the entry points in the group `clusterd.GROUP`, as a map from name to reference.
+
+    A reference has the form `module` or `module:attribute`.
+    """
     listed = list(_read_all().select(group=_PREFIX + group))  # since Python 3.12, `reversed` fails on the selection
     found = {one.name: one.value for one in reversed(listed) if _is_installed(one)}
     return dict(sorted(found.items()))
@@ -60,5 +67,5 @@ def load_all(group: str) -> dict[str, Any]:
 
 
 def _is_installed(entry: importlib.metadata.EntryPoint) -> bool:
-    """Return False if the top-level package of an entry point has been left out, as `guests` may be."""
+    """Return True if an entry point's top-level package is installed. Optional ones, such as `guests`, may not be."""
     return PathFinder.find_spec(entry.module.partition(".")[0]) is not None

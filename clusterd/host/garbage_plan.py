@@ -1,11 +1,11 @@
-"""Plans the daemon's garbage collections, so that frequent ones are short and long ones are rare.
+"""Schedules the daemon's garbage collections, so that frequent ones are short and long ones are rare.
 
-Python starts a collection when more objects have been created than freed. A busy store frees as many old records as it
-creates new ones. Its young generation therefore grows unnoticed, until one collection has to visit all of it. This plan
-collects young objects whenever the event loop has worked for some time, which limits their number.
+Python starts a collection when more objects have been created than freed. A busy store frees old records as fast as it
+creates new ones, so it triggers no collection. The young generation keeps growing, and one collection eventually has to
+scan all of it. To prevent this, young objects are collected whenever the event loop has done a fixed amount of work.
 
-A full collection cannot be split. It only has to find the few reference cycles that lived long enough to become old.
-It runs when the daemon has little to do. The longer it takes, the less often it runs.
+A full collection cannot be split into steps. It is needed only for the few reference cycles that have reached the old
+generation. It runs when the daemon has little to do. The longer it takes, the less often it runs.
 """
 
 from __future__ import annotations

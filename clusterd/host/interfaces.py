@@ -33,9 +33,10 @@ class InterfaceAddress(NamedTuple):
     """An address on a network interface.
 
     interface: name of the interface.
-    ip:        the address; an IPv6 link-local address has a scope, such as `%eth0`.
+    ip:        the address. An IPv6 link-local address includes a scope, such as `%eth0`.
     prefix:    length of the network prefix, in bits.
-    mtu:       the largest IP packet that the interface can send, in bytes; 0 if unknown, as on other nodes.
+    mtu:       the largest IP packet that the interface can send, in bytes. It is 0 if unknown, which is the case for
+               addresses of other nodes.
     loopback:  True if the interface is a loopback device.
     """
 
@@ -89,7 +90,10 @@ def find_address(ip: str, addresses: list[InterfaceAddress]) -> InterfaceAddress
 
 
 def encode_usable() -> bytes:
-    """Encode this host's usable addresses as the status value ADDRESSES. Raises OSError."""
+    """Encode this host's usable addresses as the status value ADDRESSES, which is published to the other nodes.
+
+    Raises OSError if the addresses cannot be listed.
+    """
     return encode_addresses(one for one in list_addresses() if one.usable)
 
 
@@ -99,7 +103,7 @@ def encode_addresses(addresses: Iterable[InterfaceAddress]) -> bytes:
 
 
 def decode_published(data: bytes) -> list[InterfaceAddress]:
-    """Decode a node's status value ADDRESSES. Return an empty list if its format is unknown."""
+    """Decode the addresses in a node's status value ADDRESSES. Return an empty list if the format is unknown."""
     try:
         return [_decode(*row) for row in json.loads(data)]
     except (ValueError, TypeError, RecursionError):
@@ -140,9 +144,9 @@ def _attributes(data: bytes) -> dict[int, bytes]:
 
 
 def encode_lab_addresses(address: str) -> bytes:
-    """Encode the loopback addresses that a lab node publishes instead of its host's: one for each possible link.
+    """Encode the addresses that a node of a test cluster publishes: one loopback address for each possible link.
 
-    address: the node's address on link 0. If it is not a loopback address, the host's addresses are published.
+    address: the node's address on link 0. If it is not a loopback address, the host's real addresses are used instead.
     """
     parts = address.split(".")
     if parts[0] != "127" or len(parts) != 4:

@@ -3,8 +3,9 @@
 For example, conda-forge builds Python for older systems, without os.pidfd_open, signal.pidfd_send_signal and
 os.memfd_create. Linux has had these functions since version 5.3, so this module can call them through the C library.
 
-Python cannot change the user of a single thread. The C library's functions change all threads, and wait forever for a
-thread that is blocked by a hung disk. This module uses them only on platforms that are missing from _SET_USER.
+Python also cannot change the user of a single thread. The C library's wrappers change all threads, and wait forever if
+one is blocked by a hung disk. This module therefore makes the system calls directly on the platforms listed in
+_SET_USER, and falls back to the wrappers elsewhere.
 """
 
 from __future__ import annotations
@@ -56,9 +57,9 @@ def create_memory_file(name: str) -> int:
 
 
 def read_peer_groups(connection: int) -> frozenset[int]:
-    """Return the supplementary groups of the process at the other end of a Unix socket, or none if they are unknown.
+    """Return the supplementary groups of the process at the other end of a Unix socket.
 
-    `socket.getsockopt` cannot be used, because it returns at most 256 of them.
+    The set is empty if the groups are unknown. `socket.getsockopt` is not used, because it returns at most 256 groups.
     """
     size = array("I", [0])  # in bytes
     for _ in range(2):  # if the buffer is too small, the kernel stores the size that it needs
@@ -80,15 +81,19 @@ def forbid_tracing() -> None:
 
 
 def filter_system_calls(program: bytes) -> None:
-    """Add a seccomp filter, and forbid gaining privileges. program: a `struct sock_fprog`. Raises OSError."""
+    """Install a seccomp filter, and prevent this process from gaining privileges.
+
+    program: the filter, as a `struct sock_fprog`.
+    Raises OSError if the kernel refuses.
+    """
     _call("prctl", _SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     _call("prctl", _SET_SECCOMP, _FILTER, program, 0, 0)
 
 
 def make_mounts_read_only() -> None:
-    """Give this process its own, read-only view of all file systems. Open files stay writable.
+    """Give this process its own read-only view of all file systems. Files that are already open stay writable.
 
-    Raises OSError; with ENOSYS before Linux 5.12.
+    Raises OSError on failure. On kernels older than Linux 5.12, the error code is ENOSYS.
     """
     _call("unshare", _NEW_MOUNTS)
     attributes = array("Q", [_READ_ONLY, 0, _SLAVE, 0]).tobytes()

@@ -1,8 +1,9 @@
-"""Configures structlog, which writes one line per event, to the journal if systemd runs the process, or to stderr.
+"""Configures structlog to write one line per event: to the journal under systemd, otherwise to stderr.
 
-The journal adds the time and stores the priority separately, so its lines have the form `<priority>sentence key=value`.
-On stderr, a line starts with the local time and the level. The sentence is complete without the keys, which make the
-log searchable. An event with `exc_info` is followed by its traceback (tracebacks.py), indented and at the same level.
+Lines for the journal have the form `<priority>message key=value`, because the journal adds the time itself. On stderr,
+a line starts with the local time and the level. The message can be understood without the key=value pairs, which only
+make the log searchable. An event with `exc_info` is followed by its indented traceback (tracebacks.py), which is logged
+at the same level.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ def configure_logging(level: str = "info", stream: TextIO | None = None) -> Boun
     """Configure logging for this process and return its logger.
 
     level:  one of LEVELS.
-    stream: None for the process's own log, which then also receives all exceptions that no code handles.
+    stream: where to write the log. If None, the log goes to stderr, and unhandled exceptions are logged too.
     """
     import structlog  # commands that only import this module do not need it
 

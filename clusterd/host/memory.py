@@ -45,7 +45,10 @@ def release_startup_memory() -> None:
 
 
 def find_ring_code() -> list[AddressRange]:
-    """Return the address ranges of the interpreter's and compiled cores' machine code, except import-time code."""
+    """Return the address ranges that hold the machine code of the interpreter and the compiled protocol modules.
+
+    Code that those modules run only at import time is excluded.
+    """
     mappings = list(_unchanged_mappings())
 
     def mapping_at(address: int) -> list[AddressRange]:
@@ -68,9 +71,10 @@ def _address_of(library: ctypes.CDLL, symbol: str) -> int:
 
 
 def _unchanged_mappings() -> Iterator[AddressRange]:
-    """Yield the read-only, private file mappings that have no modified pages (proc(5), smaps).
+    """Yield the read-only, private file mappings that have no modified pages (see smaps in proc(5)).
 
-    The dynamic linker changes some pages before it makes them read-only. Unmapping them would lose these changes.
+    Even a read-only mapping can have modified pages, because the dynamic linker writes to some pages before it protects
+    them. Unmapping those pages would lose the changes.
     """
     addresses = b""
     with contextlib.suppress(OSError), Path("/proc/self/smaps").open("rb") as smaps:

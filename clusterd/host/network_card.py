@@ -42,13 +42,16 @@ def read_speed(interface: str) -> int | None:
 
 
 def encode_speeds() -> bytes:
-    """Encode this host's status value SPEEDS. Raises OSError."""
+    """Encode this host's interface speeds as the status value SPEEDS, which is published to the other nodes.
+
+    Raises OSError if the interfaces cannot be queried.
+    """
     speeds = {name: read_speed(name) for name in sorted({one.interface for one in list_addresses() if one.usable})}
     return json.dumps({name: speed for name, speed in speeds.items() if speed}).encode()
 
 
 def decode_speeds(data: bytes) -> dict[str, int]:
-    """Decode a node's status value SPEEDS: interface -> Mbit/s. Ignore what is not valid."""
+    """Decode a node's status value SPEEDS, and return each interface's speed in Mbit/s. Skip invalid entries."""
     try:
         speeds = json.loads(data)
     except (ValueError, RecursionError):

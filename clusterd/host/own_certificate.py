@@ -1,6 +1,7 @@
-"""Loads a node's own certificate: one that the administrator has obtained from an authority outside the cluster.
+"""Loads a node's "own" certificate, which the administrator has obtained from a CA outside the cluster.
 
-The daemon, the web service and `clusterctl certificate` all use this module, so they agree on whether it is usable.
+The daemon, the web service and `clusterctl certificate` all use this module, so they agree on whether the certificate
+is usable.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ WARNING_TIME = 21 * 86400.0
 
 
 class UnusableError(ValueError):
-    """Raised for a certificate and key that cannot be served. The text gives the reason."""
+    """Raised if the web server cannot use a certificate and its key. The message gives the reason."""
 
 
 class OwnCertificate(NamedTuple):
-    """A certificate that can be served.
+    """A certificate from an external CA that the web server can use.
 
-    names:      its host names in lower case, with wildcards.
+    names:      its host names in lower case, including wildcard names.
     start, end: the Unix times between which it is valid.
     """
 
@@ -35,7 +36,10 @@ class OwnCertificate(NamedTuple):
     end: float
 
     def is_due(self, now: float) -> bool:
-        """Return True if renewal is overdue. A short-lived certificate is overdue in the last quarter of its life."""
+        """Return True if the certificate is overdue for renewal.
+
+        That is the case when the remaining validity is below both WARNING_TIME and a quarter of the total lifetime.
+        """
         return self.end - now < min(WARNING_TIME, (self.end - self.start) / 4)
 
 

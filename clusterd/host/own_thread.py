@@ -12,9 +12,10 @@ _T = TypeVar("_T")
 
 
 async def run_in_own_thread(function: Callable[[], _T]) -> _T:
-    """Return the function's result, or raise its error. If the caller is cancelled, the thread continues.
+    """Run a function in a new thread, and return its result or raise its error.
 
-    The loop's executor has only a few threads, so one blocked function would delay all others.
+    If the caller is cancelled, the thread keeps running. The function does not run in the loop's executor, because that
+    has only a few threads and a blocked function would delay other work.
     """
     loop = asyncio.get_running_loop()
     done: asyncio.Future[_T] = loop.create_future()

@@ -1,7 +1,7 @@
 """Lets root work safely in another user's directories.
 
-That user could replace files with links at any time, and root would follow them to its own files. Therefore root either
-drops its privileges while it works there, or uses file descriptors that were opened without following links.
+That user could replace a file with a link at any time, and so trick root into accessing root's own files. To prevent
+this, root either drops its privileges while it works there, or opens files without following links.
 """
 
 from __future__ import annotations
@@ -42,9 +42,10 @@ def rights_of_owner(directory: os.PathLike[str] | str) -> contextlib.AbstractCon
 
 
 def change_owner(directory: os.PathLike[str], uid: int, gid: int) -> None:
-    """Make a user the owner of a directory and its content. Raises OSError if the directory cannot be opened.
+    """Recursively change the owner of a directory. Raises OSError if the directory cannot be opened.
 
-    Symbolic links keep their owner. So do files with several hard links, because some may be outside the directory.
+    Symbolic links are skipped. Files with several hard links are skipped too, because one of the links may be outside
+    the directory.
     """
     handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -8,12 +8,12 @@ from typing import NamedTuple
 class ProcessStat(NamedTuple):
     """The state of a process.
 
-    state:     one letter, such as R (running) or T (stopped).
-    parent:    process id.
-    session:   process id of the session's leader.
-    cpu:       user and system time, in clock ticks.
-    start:     clock ticks from boot to the start of the process; unique in combination with the process id.
-    threads:   their number, including a main thread that has ended.
+    state:   one letter, such as R (running) or T (stopped).
+    parent:  the process id of the parent.
+    session: the process id of the session leader.
+    cpu:     user and system time, in clock ticks.
+    start:   the start time, in clock ticks since boot. Together with the pid, it identifies the process uniquely.
+    threads: the number of threads. The main thread is counted even if it has exited.
     """
 
     state: str

@@ -1,7 +1,8 @@
-"""Adapts clusterd's defaults to a host on which the web server of Proxmox VE, pveproxy, is installed.
+"""Adapts clusterd's defaults to a host on which pveproxy, the web server of Proxmox VE, is installed.
 
-pveproxy always listens on clusterd's usual TCP port, and reads /etc/pve as an unprivileged user. The defaults depend on
-whether pveproxy is installed, not on whether it is running. Otherwise, clusterd-web could take the port first at boot.
+pveproxy always listens on clusterd's usual TCP port, and reads /etc/pve as an unprivileged user. The defaults change as
+soon as pveproxy is installed, even if it is not running. Otherwise, clusterd-web could start first at boot and take
+pveproxy's port.
 """
 
 from __future__ import annotations

@@ -26,11 +26,13 @@ _WORKING_SET = 512 << 20  # bytes
 
 
 def schedule_realtime(log: Log) -> bool:
-    """Request SCHED_RR for this thread, which runs the loop, and a slightly lower priority for its helper threads.
+    """Request real-time scheduling (SCHED_RR) for the event loop's thread and its helper threads.
 
-    A helper may hold the interpreter lock while it waits for a CPU. At ordinary priority, helpers have blocked the loop
-    for up to 35 ms. At the same priority as the loop, they could block it for 100 ms. Threads started by the helpers
-    inherit their priority. Return True if the kernel permits real-time scheduling.
+    Call this on the loop's thread. Return True if the kernel permits real-time scheduling.
+
+    The helpers get a slightly lower priority than the loop, and threads that they start inherit it. At normal priority,
+    a helper can hold the GIL while it waits for a CPU, which has blocked the loop for up to 35 ms. At the loop's own
+    priority, a helper could block the loop for 100 ms.
     """
     me = threading.get_native_id()
     helpers = [ident for thread in threading.enumerate() if (ident := thread.native_id) is not None and ident != me]
@@ -77,7 +79,10 @@ def lock_memory(log: Log) -> bool:
 
 
 def _capabilities(kind: str) -> set[int]:
-    """Return one of this thread's sets of capabilities. kind: its name in proc_pid_status(5)."""
+    """Return one of this thread's capability sets.
+
+    kind: the name of the set, as listed in proc_pid_status(5).
+    """
     with open("/proc/thread-self/status", encoding="ascii") as status:  # noqa: PTH123
         mask = next((int(line.split()[1], 16) for line in status if line.startswith(kind)), 0)
     return {number for number in range(mask.bit_length()) if mask >> number & 1}
@@ -86,8 +91,8 @@ def _capabilities(kind: str) -> set[int]:
 def freeze_garbage() -> None:
     """Exclude all existing objects from garbage collection. Called once, after startup.
 
-    A full collection of a large heap blocks the loop for tens of milliseconds. These objects live as long as the
-    process, and reference counting frees most objects that are created later.
+    A full collection of a large heap blocks the loop for tens of milliseconds. Objects created at startup need no
+    collection, because they live as long as the process. Most later objects are freed by reference counting.
     """
     gc.collect()
     gc.freeze()

@@ -134,7 +134,7 @@ def find_local(addresses: set[str], bound: Callable[[str], bool] = is_local) -> 
 
 
 def find_local_names(addresses: set[str]) -> tuple[str, ...]:
-    """Return the host names among `addresses` that resolve to an address of this host, other than on loopback."""
+    """Return the host names among `addresses` that resolve to a non-loopback address of this host."""
     from clusterd.control.client_errors import Timeout
     from clusterd.host.deadlines import NAME_TIMEOUT, call_within
 

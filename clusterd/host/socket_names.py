@@ -1,8 +1,9 @@
 """Binds libqb's socket names, and keeps them bound while this service restarts.
 
-The names are in the abstract namespace, which has no permissions: any local user can take a name that is free, and then
-answer root's programs. Therefore systemd keeps the listening sockets across restarts (sd_notify(3), FDSTORE), and
-they stay open when this process runs a new version. Only stopping the service releases them.
+The names are in the abstract namespace, which has no permissions. Any local user could bind a free name, impersonate
+the service, and deceive programs that run as root. To prevent this, systemd keeps the listening sockets open across
+restarts (sd_notify(3), FDSTORE). The sockets also stay open when this process re-executes itself to run a new version.
+The names are released only when the service is stopped.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class Holder(NamedTuple):
 
 
 def listen(service: str) -> socket.socket:
-    """Return a listening socket with the name of a service: the inherited one, or else a new one. Raises NameTaken."""
+    """Return the listening socket for a libqb service, reusing an inherited socket if possible. Raises NameTaken."""
     sock = _inherited(service) or _bind(service)
     sock.setblocking(False)
     sock.listen(_BACKLOG)  # on an inherited socket, this updates the process id that programs see
@@ -41,7 +42,7 @@ def listen(service: str) -> socket.socket:
 
 
 def find_holder(service: str) -> Holder | None:
-    """Return the process that accepts programs for a service, or None if there is none."""
+    """Return the process that listens on a libqb service's socket, or None if there is none."""
     with socket.socket(socket.AF_UNIX) as probe:
         probe.setblocking(False)  # a listener that hangs has a full backlog
         try:

@@ -1,7 +1,8 @@
 """Maintains root's local copies of the SSH keys that are stored in the replicated tree.
 
-Users other than root can change the tree, so only root adds keys to a copy (clusterd/admin/ssh_host.py). Deleting a key
-from the tree does remove it from the copies, because a removed node must lose its access to all hosts.
+A key added to the tree is not copied automatically, because users other than root can change the tree. Only root adds
+keys to the local copies (clusterd/admin/ssh_host.py). A key deleted from the tree, however, is also removed from the
+copies, because a removed node must lose its access to all hosts.
 """
 
 from __future__ import annotations
@@ -30,21 +31,27 @@ def home() -> Path:
 
 
 def list_copies() -> dict[str, Path]:
-    """Return path in the tree -> path of its local copy. SSH reads the copies in addition to root's own files."""
+    """Map each replicated SSH file to the path of its local copy. SSH reads these in addition to its usual files."""
     return {KNOWN_HOSTS: SERVER / "ssh_known_hosts2", AUTHORIZED_KEYS: home() / "authorized_keys2"}
 
 
 def plain_keys(source: str, text: str) -> dict[str, str]:
-    """Parse the key lines that have no options or host patterns. Return a map from each line's key to its comment.
+    """Parse an SSH key file, and return a map from each key to its comment.
 
-    source: KNOWN_HOSTS or AUTHORIZED_KEYS.
+    Lines with options or host patterns are skipped.
+
+    source: the kind of file, either KNOWN_HOSTS or AUTHORIZED_KEYS.
     """
     matches = filter(None, map(_LINES[source].fullmatch, text.split("\n")))
     return {one[1]: re.sub(r"[^\w@.-]", "_", one[0][one.end(1) :].strip()[:80], flags=re.ASCII) for one in matches}
 
 
 def read_copy(source: str) -> dict[str, str] | None:
-    """Return the keys in a copy, or None if it is missing, a symlink or not written by clusterd. Raises OSError."""
+    """Return the keys in the local copy of a replicated SSH file.
+
+    Return None if the copy is missing, is a symlink, or was not written by clusterd.
+    Raises OSError if the copy cannot be read.
+    """
     path = list_copies()[source]
     if path.is_symlink() or not os.path.lexists(path):
         return None
@@ -61,7 +68,10 @@ def write_copy(source: str, keys: Iterable[tuple[str, str]]) -> None:
 
 
 def withdraw(source: str, text: str) -> int:
-    """Remove keys that are not in `text` from the local copy of `source`. Return their number. Raises OSError."""
+    """Remove all keys that are not in `text` from the local copy of the SSH file `source`.
+
+    Return how many keys were removed. Raises OSError if the copy cannot be read or written.
+    """
     copied, listed = read_copy(source) or {}, plain_keys(source, text)
     kept = [(key, comment) for key, comment in copied.items() if key in listed]
     if len(kept) < len(copied):

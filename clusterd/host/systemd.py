@@ -33,9 +33,10 @@ class Notifier:
             self._socket.setblocking(False)
 
     def _send(self, message: str, keep: bool = True) -> None:
-        """Send a message.
+        """Send a notification to systemd.
 
-        keep: if the socket is full, send the message with the next call, in order, instead of dropping it.
+        keep: what to do if the socket's buffer is full. If True, the message is queued, and the next call sends
+              the queue in order. If False, the message is dropped.
         """
         if self._socket is None:
             return
@@ -65,7 +66,10 @@ class Notifier:
         self._send(f"STOPPING=1\nSTATUS={status}")
 
     def store(self, sockets: Iterable[socket.socket]) -> None:
-        """Have systemd keep these sockets open, and pass them to the next process until the service is stopped."""
+        """Put these sockets in systemd's file descriptor store.
+
+        systemd keeps them open while the service restarts, but closes them when the service is stopped.
+        """
         if self._socket is not None:
             rights = b"".join(struct.pack("i", sock.fileno()) for sock in sockets)
             with contextlib.suppress(OSError):

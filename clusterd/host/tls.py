@@ -14,9 +14,10 @@ WRONG_TIME = (9, 10)
 def load_certificate(context: ssl.SSLContext, text: bytes) -> None:
     """Load a certificate and its private key into a TLS context.
 
-    text: both in PEM format. The ssl module only accepts files, so this function uses one that exists only in memory.
+    The ssl module only accepts files, so the data is passed through an in-memory file.
 
-    Raises ssl.SSLError if they are invalid or do not match.
+    text: the certificate and the key, in PEM format.
+    Raises ssl.SSLError if either is invalid, or if the key does not match the certificate.
     """
     descriptor = kernel.create_memory_file("certificate")
     try:
@@ -27,12 +28,12 @@ def load_certificate(context: ssl.SSLContext, text: bytes) -> None:
 
 
 def client_context(authority: bytes, certificate: bytes) -> ssl.SSLContext:
-    """Return the TLS settings of a client that has a certificate and trusts only one authority.
+    """Return the TLS context for a client that presents a certificate and trusts only one certificate authority.
 
-    Unlike Python's default settings, they accept certificates without some extensions, such as those of corosync-qnetd.
+    Unlike Python's default context, it accepts certificates that lack some extensions, as corosync-qnetd's do.
 
-    authority:   a certificate in PEM format.
-    certificate: as for `load_certificate`.
+    authority:   the certificate of the trusted authority, in PEM format.
+    certificate: the client's certificate and private key, in PEM format.
 
     Raises ssl.SSLError if a certificate is invalid.
     """

@@ -19,9 +19,11 @@ _INPUT = re.compile(r"input_value=.*")  # pydantic quotes the invalid request, w
 
 
 class Tracebacks:
-    """A structlog processor that replaces the field `exc_info` or `traceback` by `traceback`, a list of lines.
+    """A structlog processor that turns an event's exception or traceback text into a list of lines.
 
-    drop: the exception that makes structlog omit an event.
+    It reads the field `exc_info` or `traceback`, and stores the lines in `traceback`.
+
+    drop: the exception to raise so that structlog discards an event.
     """
 
     def __init__(self, drop: type[BaseException], clock: Callable[[], float] = time.monotonic) -> None:
@@ -60,7 +62,10 @@ class Tracebacks:
 
 
 def _shorten(lines: list[str]) -> list[str]:
-    """Return the first and the last lines, each cut to MAX_COLUMNS and without control characters."""
+    """Shorten a long traceback by omitting its middle lines.
+
+    Each line is truncated to MAX_COLUMNS, and its control characters are replaced.
+    """
     if len(lines) > MAX_LINES:
         half = MAX_LINES // 2
         lines = [*lines[:half], f"... {len(lines) - 2 * half} lines omitted ...", *lines[-half:]]

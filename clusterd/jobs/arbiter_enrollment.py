@@ -1,7 +1,8 @@
 """Requests the cluster's certificate from an arbiter (clusterd-qnetd).
 
-The arbiter proves its identity first: by the fingerprint in the token, or by its certificate authority in the cluster's
-credentials. The cluster's new private key never leaves this host.
+The arbiter is authenticated first. If the request uses an invitation token, the arbiter must match the fingerprint in
+that token. Otherwise, it is verified against the certificate authority in the cluster's current credentials.
+The cluster's new private key is never sent to the arbiter.
 """
 
 from __future__ import annotations
@@ -41,17 +42,20 @@ def enroll(
     nodes: frozenset[bytes],
     former: bytes | None = None,
 ) -> DeviceCredentials:
-    """Return new credentials for the cluster, with a new key that the arbiter has signed.
+    """Create a new key for the cluster, have the arbiter sign it, and return the new credentials.
 
-    The arbiter accepts the previous key until a node uses the new one, or until a provisional one is confirmed.
+    The arbiter keeps accepting the previous key until a node uses the new one. If the new key is provisional, the
+    previous key stays valid until the new one is confirmed (see `confirm`).
 
     permission: a token from `clusterd-qnetd invite`, or the cluster's current credentials.
     nodes:      the public keys of the nodes that will have the new key.
-    former:     the original cluster's certificate if this cluster was restored from a backup, or else b"". Any value
-                except None requests a provisional key, which arbiters of version 0.3.0 do not support.
+    former:     None to request a regular key. Any other value requests a provisional key, which arbiters of version
+                0.3.0 do not support. Pass the original cluster's certificate if this cluster was restored from a
+                backup, and b"" if it was not.
 
-    Raises UsageError for an invalid token, Denied if the arbiter refuses the request or is not the expected one, and
-    Failed if it cannot be reached or does not answer properly.
+    Raises UsageError if the token is invalid.
+    Raises Denied if the arbiter refuses the request or is not the expected arbiter.
+    Raises Failed if the arbiter cannot be reached or sends an invalid answer.
     """
     key, request = certificates.create_request(cluster)
     reply = _ask(host, port, cluster, permission, None if former is None else Stage.PROVISIONAL, request, former)
@@ -64,7 +68,10 @@ def enroll(
 
 
 def check_token(host: str, port: int, cluster: str, token: str, former: bytes) -> bool:
-    """Check the token without using it up, raising the errors of `enroll`. Return False if the arbiter cannot check."""
+    """Check a token without using it up. Return False if the arbiter does not support this check.
+
+    Raises the same errors as `enroll`.
+    """
     return _ask(host, port, cluster, token, Stage.CHECK, b"", former).stage == Stage.CHECK
 
 
@@ -84,7 +91,10 @@ def is_enrolled(host: str, port: int, cluster: str, credentials: DeviceCredentia
 
 
 def confirm(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> None:
-    """Make a provisional key the only one that the arbiter accepts. Safe to repeat. Raises Denied and Failed."""
+    """Confirm the cluster's provisional key, so that the arbiter accepts only that key. Safe to repeat.
+
+    Raises Denied if the arbiter refuses, and Failed if it cannot be reached or sends an invalid answer.
+    """
     _ask(host, port, cluster, credentials, Stage.CONFIRM)
 
 
@@ -115,9 +125,10 @@ def _ask(
 
 
 def measure_clock(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> float:
-    """Return by how many seconds the arbiter's clock is ahead of this host's, accurate to half the round trip.
+    """Return the number of seconds by which the arbiter's clock is ahead of this host's.
 
-    Raises Denied and Failed, as `enroll` does.
+    The result is accurate to within half the round-trip time. Raises Denied if the arbiter is not the expected one.
+    Raises Failed if it cannot be reached or sends an invalid answer.
     """
     with connect(host, port, cluster, credentials) as secured:
         sent = _wall_clock()
@@ -130,7 +141,8 @@ def measure_clock(host: str, port: int, cluster: str, credentials: DeviceCredent
 def connect(host: str, port: int, cluster: str, permission: str | DeviceCredentials) -> Iterator[ssl.SSLSocket]:
     """Open a TLS connection to the arbiter. If `permission` holds credentials, verify the arbiter against their CA.
 
-    Raises Denied and Failed, also for errors within the `with` block.
+    Raises Denied if the arbiter is not the expected one, and Failed for a network or protocol error.
+    Connection errors inside the `with` block are converted in the same way.
     """
     where = f"{host}, port {port}"
     try:
@@ -162,7 +174,7 @@ def _start_tls(connection: socket.socket, cluster: str) -> None:
 
 
 def requires_tls(host: str, port: int, cluster: str) -> bool:
-    """Return True if the arbiter says that it refuses clients without TLS."""
+    """Return True if the arbiter reports that it requires TLS."""
     with contextlib.suppress(WireError, OSError, ClientError), open_connection(host, port) as connection:
         return _greet(connection, cluster) == Tls.REQUIRED
     return False
@@ -174,7 +186,10 @@ def _greet(connection: socket.socket, cluster: str) -> Tls | None:
 
 
 def _receive(connection: socket.socket, expected: MessageKind) -> Message:
-    """Return the next message. Raises WireError if it is not of the expected kind, and OSError."""
+    """Return the next message from the arbiter.
+
+    Raises WireError if the message is not of the expected kind, and OSError if the socket fails or times out.
+    """
     frames, deadline = FrameSplitter(KINDS), time.monotonic() + TIMEOUT
     while (frame := frames.next_frame()) is None:
         connection.settimeout(max(0.001, deadline - time.monotonic()))  # the answer may arrive byte by byte
@@ -202,6 +217,6 @@ def _check_fingerprint(secured: ssl.SSLSocket, token: str, host: str) -> None:
 
 
 def _refusal(text: str, host: str) -> ClientError:
-    """Return the error for the arbiter's refusal, which has the reason in its first line and a hint in its second."""
+    """Convert the arbiter's refusal to an error. The first line of `text` is the reason, and the second is a hint."""
     reason, _, hint = text.partition("\n")
     return Denied(f"{host}: {reason}", hint)

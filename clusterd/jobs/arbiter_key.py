@@ -1,4 +1,7 @@
-"""Reads and writes the cluster's key for its arbiter in the tree, and replaces it after the removal of a node."""
+"""Reads and writes the key that the cluster uses with its arbiter.
+
+The key is stored in the tree. It is replaced after a node has been removed.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +32,13 @@ def node_keys(config: ClusterConfig) -> frozenset[bytes]:
 
 
 def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> str:
-    """Replace the cluster's key for the arbiter if a removed node has it. Return what was created and why, or "".
+    """Replace the key that the cluster uses with its arbiter, if a removed node has that key.
 
-    dry_run: only return that text.
-    replace: replace the key even if its file lists no removed node. That node could have deleted itself from the list.
+    Return a phrase that describes the new key and why it was created, or "" if the key was not replaced.
+
+    dry_run: return the phrase without replacing the key.
+    replace: replace the key even if no removed node is on record as having it. The key file lists the nodes that have
+             the key, but a removed node could have edited that list.
 
     Raises a ClientError if the arbiter cannot be reached. The daemon then tries again later.
     """
@@ -56,7 +62,7 @@ def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> s
 
 
 def write_credentials(client: Client, credentials: DeviceCredentials, revision: int) -> None:
-    """Replace the key in the tree. Raises Conflict if the file no longer has this revision."""
+    """Write the arbiter credentials to the tree. Raises Conflict if their file is no longer at `revision`."""
     client.mkdir(PATH.rpartition("/")[0], parents=True)
     try:
         client.cas(PATH, credentials.encode(), revision)

@@ -1,10 +1,11 @@
 """Creates and renews the certificates in the tree, for `clusterctl updatecerts` and for the daemon.
 
-Each run reads the existing certificates, then creates the missing ones and renews those about to expire, in one
-transaction. A run can safely be repeated at any time and on any node. An interrupted run changes nothing.
+Each run reads the existing certificates. In one transaction, it then creates the missing ones and renews those about to
+expire. A run can safely be repeated at any time and on any node. An interrupted run changes nothing.
 
-A removed node still has a copy of every private key in the tree. So if the current authority has signed a certificate
-for a node that is no longer listed, the authority and all certificates are replaced.
+A removed node still has a copy of every private key in the tree, including the certificate authority's key. The
+authority and all certificates are therefore replaced if it has signed a certificate for a node that is no longer in
+the nodelist.
 """
 
 from __future__ import annotations
@@ -123,10 +124,11 @@ def plan_renewal(
 def _present(has: CertificatePair | None, authority: CertificatePair | None) -> bool:
     """Return True if another node has a certificate that this node may renew.
 
-    A node without a certificate creates its own after joining, because other nodes cannot determine its fully qualified
-    name. Certificates from an earlier membership do not count.
+    This node does not create a first certificate for another node, because it cannot determine that node's fully
+    qualified name. Each node creates its own after joining. A certificate left over from an earlier membership is
+    treated as missing.
 
-    authority: the cluster's authority before this run.
+    authority: the cluster's certificate authority before this run.
     """
     if has is None:
         return False
@@ -174,9 +176,9 @@ def renew_certificates(client: Client, force: bool = False, replace: bool = Fals
 
 
 def _remove_obstacles(client: Client, steps: list[dict[str, Any]]) -> None:
-    """Delete directories where the transaction needs a file, and files where it needs a directory.
+    """Delete tree entries that would block the transaction: directories in place of files, and vice versa.
 
-    A removed node could have created them to block the replacement of the keys that it knows.
+    A removed node could have created such entries to prevent the replacement of keys that it still has.
     """
     needed = {step["path"]: "file" for step in steps if step["op"] == "put"}
     for path in (step["path"] for step in steps if step["op"] == "mkdir"):

@@ -24,7 +24,10 @@ def current_entries(client: Client, path: str = "") -> dict[str, Entry]:
 
 
 def compare(client: Client, kept: DiscardedEntry, entry: Entry | None) -> str:
-    """Compare an earlier version with the current one. Return `missing`, `same` or `other`."""
+    """Compare an earlier version of a tree entry with its current version.
+
+    Return `same` if they match, `other` if they differ, or `missing` if the entry no longer exists.
+    """
     if kept.type == "removed":
         return "other" if entry else "same"
     if entry is None:

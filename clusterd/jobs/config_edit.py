@@ -1,7 +1,7 @@
-"""Runs planned changes of the configuration (clusterd/config/change_plan.py) and waits for their outcome.
+"""Applies planned configuration changes (clusterd/config/change_plan.py) and waits for their outcome.
 
-A change becomes active on all nodes at once. It is rolled back everywhere unless all members reconnect in time, on
-every new link and every link that was up before (clusterd/reconfig/trial.py).
+A change becomes active on all nodes at once. All members must then reconnect in time, on every new link and on every
+link that was up before. Otherwise, the change is rolled back on all nodes (clusterd/reconfig/trial.py).
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ class Reconfigured(Reloaded, total=False):
 def change_config(client: Client, edit: Edit, dry_run: bool = False) -> None:
     """Apply an edit to the active configuration, and wait until all nodes have confirmed it.
 
-    dry_run: only ask whether the nodes would accept it.
-    Raises NotFound if the edited object no longer exists, and the errors of `run_change`.
+    dry_run: only check whether the nodes would accept the edit.
+    Raises NotFound if the edited object no longer exists. Errors from `run_change` are passed on.
     """
     with _missing_is_not_found():
         change = prepare_change(client, edit)
@@ -51,7 +51,11 @@ def change_config(client: Client, edit: Edit, dry_run: bool = False) -> None:
 
 
 def prepare_change(client: Client, edit: Edit) -> ConfigChange:
-    """Plan an edit of the daemon's active configuration. Raises BadArgument and ConfigError if it is invalid."""
+    """Plan an edit of the daemon's active configuration.
+
+    Raises BadArgument if the edited object does not exist.
+    Raises ConfigError if the syntax is invalid before or after the edit.
+    """
     present = client.config_text()
     return plan_change(present["text"].encode(), present["config_version"], edit)
 
@@ -71,11 +75,13 @@ def run_change(client: Client, change: ConfigChange, waiting: Waiting = nullcont
 
 
 def wait_for_confirmation(client: Client, active: Reloaded, waiting: Waiting) -> Reconfigured:
-    """Wait until all nodes have confirmed the active change. Return `active` with the field `confirmed` added.
+    """Wait until all nodes have confirmed a configuration change.
 
-    active: the daemon's answer to the change. If the change needs no confirmation, `confirmed` is None.
+    Return a copy of `active` with the additional field `confirmed`, which is None if no confirmation was needed.
 
-    Raises Failed if the change was rolled back, and OutcomeUnknown if there is no outcome in time.
+    active: the daemon's response to the request that activated the change.
+
+    Raises Failed if the change was rolled back, and OutcomeUnknown if the wait times out.
     """
     outcome = cast("Reconfigured", {**active, "confirmed": None})
     if (window := active.get("confirm_s")) is None:
@@ -111,10 +117,11 @@ def configured_votes(client: Client, node: int) -> int:
 def change_votes(
     client: Client, node: int, wanted: int, apply: Callable[[Edit, int], object] | None = None, dry_run: bool = False
 ) -> None:
-    """Change a node's votes one at a time, so that two parts of a split network can never both be quorate.
+    """Change a node's votes in steps of one, so that two partitions can never both be quorate.
 
-    apply:   called instead of `change_config` for each step, with the edit and the resulting number of votes.
-    dry_run: only check the first step, because the others are valid only after it.
+    apply:   an optional function to call for each step instead of `change_config`. It receives the edit and the
+             resulting number of votes.
+    dry_run: check only the first step, because later steps become valid only once it has been applied.
     """
     edits = plan_votes(node, configured_votes(client, node), wanted)
     if edits and dry_run:
@@ -131,11 +138,13 @@ def change_votes(
 
 @contextmanager
 def device_on_standby(client: Client) -> Iterator[None]:
-    """Set the quorum device's votes to 0 during the block, so that the nodes' votes can change (quorum/overlap.py).
+    """Set the quorum device's votes to 0 inside the `with` block, so that the nodes' votes can change.
 
-    Afterwards, set the device's votes to suit the nodes. If that fails, the lowest-numbered member does it later
-    (server/admission/device_votes.py). The device keeps its votes if the members need them for quorum. The members can
-    then still remove dead nodes, unless they could disagree about the removal.
+    quorum/overlap.py explains why this is necessary. Afterwards, the device's votes are set to match the nodes' new
+    votes. If that fails, the member with the lowest id sets them later (server/admission/device_votes.py).
+
+    If the members need the device's votes for quorum, the device keeps them and the block still runs. Dead nodes can be
+    removed even then, provided that the members cannot end up disagreeing about the removal.
     """
     with suppress(ConfigRefused):
         change_device_votes(client, lambda _: 0)
@@ -147,7 +156,10 @@ def device_on_standby(client: Client) -> Iterator[None]:
 
 
 def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) -> None:
-    """Change the quorum device's votes, one at a time, to the number that `wanted` returns, if there is a device."""
+    """Change the quorum device's votes in steps of one. Do nothing if there is no device.
+
+    wanted: a function that takes the current configuration and returns the target number of votes.
+    """
     while True:
         draft = read_draft(client)
         votes = wanted(draft)
@@ -157,9 +169,11 @@ def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) ->
 
 
 def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], object] | None = None) -> None:
-    """Dry-run the first step of an edit that requires the quorum device to have no votes (`device_on_standby`).
+    """Dry-run a configuration edit that requires the quorum device to have no votes (see `device_on_standby`).
 
-    preview: checks the edit itself. It is called if the device has no votes, or cannot give them up.
+    If the device has votes and they can be lowered, only the lowering is checked, not the edit.
+
+    preview: a function that checks the edit itself. It is called if the device has no votes or must keep them.
 
     Raises ConfigRefused if the nodes refuse the edit.
     """

@@ -63,9 +63,12 @@ def find_folder(rows: list[SetAside], ident: str) -> Path:
 def read_folder(
     folder: Path, rights: AbstractContextManager[None] | None = None
 ) -> tuple[dict[str, DiscardedEntry], str]:
-    """Return path -> quarantined entry, and the reason some entries could not be read, or "".
+    """Read a quarantine folder, and return its entries by path together with an error message.
 
-    rights: a context that switches to the daemon user's rights. It is needed because the daemon chose the folder.
+    The message is "" if all entries were readable.
+
+    rights: a context manager that switches to the daemon's user. The folder's path comes from the daemon, so it must
+            not be accessed with higher privileges.
     """
     try:
         with rights or nullcontext():
@@ -110,7 +113,10 @@ def compare_entries(client: Client, ident: str, chosen: list[DiscardedEntry]) ->
 
 
 def read_file(found: dict[str, DiscardedEntry], path: str) -> QuarantinedFile:
-    """Return a quarantined file with its content. Raises Conflict if it is not a file, and Failed if incomplete."""
+    """Return a quarantined file with its content.
+
+    Raises Conflict if the path is not a file, and Failed if the quarantined content is incomplete.
+    """
     kept = found.get(path)
     if kept is None or kept.type != "file":
         raise Conflict(
@@ -133,7 +139,10 @@ def read_item(client: Client, ident: str, path: str) -> Comparison | dict[str, s
 
 
 def copy_entries(ident: str, chosen: list[DiscardedEntry], root: Path) -> Copied:
-    """Copy entries to a new or empty local directory that only this user may read, because they may be secret."""
+    """Copy quarantined entries to a new or empty local directory.
+
+    Only the current user can read the copies, because they may contain secrets.
+    """
     files, parts = 0, list[str]()
     try:
         root.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -1,4 +1,7 @@
-"""Renews expiring certificates and keys known to removed nodes, for `clusterctl updatecerts` and the daily job."""
+"""Renews expiring certificates, and replaces keys that removed nodes still have.
+
+`clusterctl updatecerts` and the daemon's daily job both use this module.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +11,12 @@ from clusterd.paths import node_folder
 
 
 def renew_all(client: Client, force: bool = False, replace: bool = False, dry_run: bool = False) -> list[str]:
-    """Renew the certificates, the lists of SSH keys and the arbiter's key. Return a phrase for each thing created.
+    """Renew the certificates, the lists of SSH keys and the key for the arbiter.
+
+    Return a short description of each item that was created.
 
     force, replace: see `certificate_renewal.plan_renewal`.
-    Raises the errors of a write to the tree, and those of an arbiter that cannot be reached.
+    Raises the same errors as a write to the tree. Also raises a ClientError if the arbiter cannot be reached.
     """
     if not dry_run:
         make_node_directories(client, client.status()["node"]["name"])

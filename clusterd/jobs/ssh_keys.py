@@ -1,13 +1,13 @@
-"""Stores the SSH keys of the nodes in the tree, for `clusterctl updatecerts --ssh`.
+"""Stores the nodes' SSH keys in the tree, for `clusterctl updatecerts --ssh`.
 
-Programs such as crmsh and Proxmox VE's migration log in to other nodes as root. The files have the names and the format
-that Proxmox VE uses:
+Programs such as crmsh and Proxmox VE's migration need these keys to log in to other nodes as root. The files have the
+same names and format as in Proxmox VE:
 
     nodes/NAME/ssh_known_hosts   the host keys of the node called NAME
     priv/known_hosts             the host keys of all nodes, under their names and addresses
-    priv/authorized_keys         the keys that are to log in as root on every node
+    priv/authorized_keys         the keys that may log in as root on every node
 
-ssh_host.py lets SSH on this host use them.
+ssh_host.py configures SSH on this host to use these keys.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ _TRIES = 5
 class NodeKeys:
     """The SSH keys of a node. Each key consists of its type and its data, such as `ssh-rsa AAAA...`.
 
-    names:     the names and addresses under which other nodes reach it, without `node`.
-    host_keys: the keys of its SSH server.
-    root_key:  the key with which its root user logs in elsewhere.
+    names:     the node's other names and its addresses, in addition to the name in `node`.
+    host_keys: the keys of the node's SSH server.
+    root_key:  the key with which the node's root user logs in to other hosts.
     """
 
     node: str
@@ -38,9 +38,9 @@ class NodeKeys:
 
 
 def add_keys(files: Mapping[str, bytes], keys: NodeKeys) -> dict[str, bytes]:
-    """Return the files with the current keys of a node. Its previous keys are removed.
+    """Return the new contents of the SSH files, with a node's previous keys replaced by its current ones.
 
-    files: path -> content, without files that do not exist.
+    files: path -> current content, for the files that exist.
     """
     names = (keys.node, *sorted({*keys.names} - {keys.node}))
     known = _replace(
@@ -61,7 +61,10 @@ def add_keys(files: Mapping[str, bytes], keys: NodeKeys) -> dict[str, bytes]:
 
 
 def remove_keys(files: Mapping[str, bytes], nodes: Collection[str]) -> dict[str, bytes]:
-    """Return the shared files without the keys of removed nodes. See `add_keys` for `files`."""
+    """Return the new contents of the shared SSH files, with the keys of these nodes removed.
+
+    files: maps the path of each existing file to its current content.
+    """
     known = [line for line in _lines(files, KNOWN_HOSTS) if not {*nodes} & {*_hosts(line)}]
     authorized = [line for line in _lines(files, AUTHORIZED_KEYS) if not _belongs_to_root(line, nodes)]
     return {KNOWN_HOSTS: _text(known), AUTHORIZED_KEYS: _text(authorized)}
@@ -106,7 +109,7 @@ def _change(
     deleted: tuple[str, ...],
     dry_run: bool,
 ) -> bool:
-    """Apply `edit` to the shared files and `paths`, and remove `deleted`, in one transaction.
+    """Edit the shared SSH files and the files in `paths`, and remove the files in `deleted`, in one transaction.
 
     Return True if anything has changed.
     """
@@ -129,7 +132,7 @@ def _change(
 
 
 def _replace(lines: list[str], new: list[str], is_old: Callable[[str], bool]) -> list[str]:
-    """Remove the lines that match `is_old`, and append `new`. If they equal `new`, return `lines` unchanged."""
+    """Remove the lines that match `is_old`, and append `new`. If the matching lines equal `new`, change nothing."""
     old = [line for line in lines if is_old(line)]
     return lines if old == new else [line for line in lines if not is_old(line)] + new
 

@@ -44,14 +44,14 @@ def daemon_command(lab: Lab, ident: int) -> list[str]:
 def web_command(lab: Lab, ident: int, listening: int) -> list[str]:
     """Return the command line that runs a node's web service on an inherited listening socket.
 
-    It first creates the node's certificate, which a lab's daemon does not do.
+    The command first creates the node's certificate, because daemons in a lab do not create one.
     """
     service = '"$0" -m clusterd.cli --socket "$1" updatecerts; exec "$0" -m clusterd.web --socket "$1" --fd "$2"'
     return ["/bin/sh", "-c", service, sys.executable, lab.socket(ident), str(listening)]
 
 
 def services_script(lab: Lab, ident: int) -> str:
-    """Return a shell script that runs a node's further services, and restarts each one that exits, as systemd would."""
+    """Return a shell script that runs a node's extra services. Like systemd, it restarts any service that exits."""
     options = ["--socket", lab.socket(ident), "--lab", lab.node_dir(ident)]
     modules = [module for name, module in extensions.entry_points("services").items() if name in lab.services]
     loops = [
@@ -75,10 +75,15 @@ def up(
 ) -> Lab:
     """Create the lab, or reuse an existing one with the same settings. Start stopped nodes and resume paused ones.
 
-    deadline: seconds on the monotonic clock.
-    Returns once every daemon answers, without waiting for a cluster to form. Raises UsageError, ConfigRefused (an
-    invalid --set; the lab is removed), Conflict (the lab has other settings, or the directory or addresses are in
-    use), Failed or Timeout. After any other exception, such as KeyboardInterrupt, a new lab is removed.
+    Return as soon as every daemon answers, without waiting for a cluster to form.
+
+    deadline: the time at which to stop waiting, in seconds on the monotonic clock.
+
+    Raises UsageError if an option is invalid.
+    Raises ConfigRefused if a daemon rejects a --set option. A newly created lab is then removed.
+    Raises Conflict if the existing lab has other settings, or if the directory or the addresses are in use.
+    Raises Failed if a daemon cannot be started, and Timeout if one does not answer by the deadline.
+    Any other exception, such as KeyboardInterrupt, also removes a newly created lab.
     """
     if votes is not None and len(votes) != nodes:
         raise UsageError(f"--votes: {len(votes)} values for {nodes} nodes")
@@ -154,9 +159,10 @@ def _require_shape(lab: Lab, wanted: dict[str, Any], directory: str | None) -> N
 
 
 def start(lab: Lab, nodes: list[int], deadline: float, progress: Progress) -> None:
-    """Start the nodes that are not running, with their previous state and the current cuts.
+    """Start the nodes that are not running, and wait until they answer.
 
-    Returns once they answer. Raises NoDaemon (a node is paused), Failed or Timeout.
+    The nodes keep their previous state, and cut links stay cut.
+    Raises NoDaemon if a node is paused, Failed if a daemon exits, and Timeout if one does not answer by the deadline.
     """
     with layout.locked(lab.name):
         for ident in nodes:
@@ -167,7 +173,7 @@ def start(lab: Lab, nodes: list[int], deadline: float, progress: Progress) -> No
 
 
 def _wait_and_send_cuts(lab: Lab, nodes: list[int], deadline: float, progress: Progress) -> None:
-    """Wait for the daemons and send them the cuts, which may have changed since the daemons started."""
+    """Wait until the daemons answer, then send them the list of cut links, which may have changed meanwhile."""
     waiting.wait_until_answering(lab, nodes, deadline, progress)
     with layout.locked(lab.name):
         for ident in nodes:
@@ -252,7 +258,10 @@ def _signal_and_wait(lab: Lab, nodes: list[int], number: signal.Signals, timeout
 def _send_signal(
     lab: Lab, nodes: list[int], number: signal.Signals
 ) -> tuple[list[Record], dict[int, process.ProcessHandle]]:
-    """Send a signal to each running daemon. `time` in each record is the time just before the signal."""
+    """Send a signal to each running daemon, and return one record per node along with the process handles.
+
+    Each record contains a timestamp taken just before the signal was sent.
+    """
     records: list[Record] = []
     handles: dict[int, process.ProcessHandle] = {}
     for ident in nodes:
@@ -281,7 +290,7 @@ def pause(lab: Lab, nodes: list[int]) -> list[Record]:
 
 
 def resume(lab: Lab, nodes: list[int]) -> list[Record]:
-    """Send SIGCONT, then the current cuts, which may have changed during the pause."""
+    """Resume daemons with SIGCONT. Then send them the list of cut links, which may have changed during the pause."""
     return _pause_or_resume(lab, nodes, signal.SIGCONT)
 
 
@@ -311,7 +320,10 @@ def cut(lab: Lab, first: str, second: str, link: int | None, one_way: bool) -> N
 
 
 def heal(lab: Lab, first: str | None, second: str | None, link: int | None, one_way: bool) -> None:
-    """Remove the cuts between these nodes, or all cuts if none are given. `link` limits this to one link."""
+    """Restore the cut connections between `first` and `second`, or all cut connections if no nodes are given.
+
+    link: if given, restore only the connections on this link.
+    """
     every = "all,arbiter" if lab.arbiter else "all"
     with layout.locked(lab.name):
         alone = len(lab.processes) == 1
@@ -320,7 +332,12 @@ def heal(lab: Lab, first: str | None, second: str | None, link: int | None, one_
 
 
 def down(name: str, keep: bool) -> bool:
-    """Stop all nodes (SIGKILL after 5 s). Remove the lab's files unless `keep`. Return False if there is no lab."""
+    """Stop all nodes of a lab and remove its files. Return False if the lab does not exist.
+
+    A node that has not stopped after 5 seconds is killed with SIGKILL.
+
+    keep: if True, do not remove the files.
+    """
     with layout.locked(name):
         try:
             lab = layout.load(name)

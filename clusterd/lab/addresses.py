@@ -20,10 +20,11 @@ FIRST_BASE, LAST_BASE = 77, 254
 def reserve_base(wanted: int | None, nodes: int, links: int, taken: set[int]) -> Iterator[int]:
     """Reserve an address range 127.BASE.x.x for the `with` block. Yield the requested base, or the first free one.
 
-    taken: bases of all existing labs, including stopped ones.
+    The reservation is an abstract Unix socket, so it applies to all users and is released when the process exits.
+    Like the addresses, it is local to the network namespace.
 
-    The reservation is an abstract unix socket: visible to all users, released when the process exits, and local to the
-    network namespace, like the addresses. Raises Conflict or Failed.
+    taken: the bases of all existing labs, including stopped ones.
+    Raises Conflict if the requested range is in use, and Failed if no range is free.
     """
     for base in range(FIRST_BASE, LAST_BASE + 1) if wanted is None else [wanted]:
         if base in taken:
@@ -56,7 +57,7 @@ def _is_free(base: int, nodes: int, links: int) -> bool:
 
 
 def listen_for_browsers(address: str) -> socket.socket:
-    """Listen on the web interface's usual port, or on any other port if a program uses that one. Raises OSError."""
+    """Listen on the web interface's usual port or, if that is taken, on any free port. Raises OSError."""
     try:
         return socket.create_server((address, WEB_PORT))
     except OSError:

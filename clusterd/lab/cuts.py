@@ -1,7 +1,8 @@
 """Manages a lab's cuts (simulated link failures): stores them in a file and sends them to the running daemons.
 
-A cut blocks one direction on one link. Both ends receive all cuts, and each drops the blocked datagrams, so a cut takes
-effect as soon as one end has it. When a daemon starts, it reads the file named by `CLUSTERD_LAB_CUTS`.
+A cut blocks one direction of one link. Both the sender and the receiver drop the blocked datagrams, so a cut takes
+effect as soon as either daemon has received it. At startup, a daemon reads the cuts from the file named by
+`CLUSTERD_LAB_CUTS`.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ def send_cuts(lab: Lab, ident: int) -> None:
 
 
 def directions_between(lab: Lab, first: str, second: str, link: int | None, one_way: bool) -> list[Way]:
-    """Return all directions from `first` to `second` and, unless `one_way` is True, from `second` to `first`.
+    """Return (sender, receiver, link) for each path from `first` to `second`, and back unless `one_way` is True.
 
     first, second: a node id or name, `arbiter`, a comma-separated list of them, or `all`. The arbiter has only link 0.
     Raises NotFound for an unknown node or link, and UsageError if `first` and `second` are the same single node.
@@ -82,7 +83,10 @@ def _links(lab: Lab, link: int | None) -> list[int]:
 
 
 def reachable_nodes(lab: Lab, among: list[int]) -> dict[int, set[int]]:
-    """Return the nodes that each node can reach in both directions on at least one link, including itself."""
+    """Map each node to the nodes that it can reach in both directions on at least one link.
+
+    Every node is considered reachable from itself.
+    """
     cut = {(row["from"], row["to"], row["link"]) for row in read_cuts(lab.cuts_file)}
     return {
         a: {b for b in among if a == b or any((a, b, k) not in cut and (b, a, k) not in cut for k in range(lab.links))}

@@ -49,7 +49,10 @@ class Settings:
 
 
 def write_node_files(lab: Lab) -> None:
-    """Create each node's directory and the files in it. Raises OSError or UsageError."""
+    """Create each node's directory, with its keys and corosync.conf.
+
+    Raises OSError if a file cannot be written, and UsageError if a setting is invalid.
+    """
     from clusterd.config.authkey import public_half
 
     private = {ident: os.urandom(32) for ident in lab.ids}

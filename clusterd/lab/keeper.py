@@ -1,18 +1,25 @@
-"""Starts one of a lab's daemons and records its exit status. Runs as a script that needs only the standard library:
+"""Starts one of a lab's daemons and records its exit status.
+
+This script, the keeper, needs only the standard library:
 
     python -I -S keeper.py DIR [--services SCRIPT] [--web SOCKET COMMAND... --] COMMAND...
 
-The keeper is the daemon's parent, because only a parent receives the exit status. It outlives the command that started
-it. It writes DIR/run.json {"pid", "start", "keeper", "log": size of the log before the start} and DIR/pid, and prints
-the pid. When the daemon exits, it writes DIR/exit.json {"pid", "exit"}, where "exit" is the exit status, or 128 + the
-signal number, as in shells. DIR/clusterd.log receives all output.
+The keeper stays the daemon's parent, because only a parent receives the exit status. It keeps running after the lab
+command that started it has exited. It prints the daemon's pid, and writes these files:
 
-With --web, the keeper also starts the node's web service, but only once a browser connects to SOCKET, the number of an
-inherited listening socket. The web service therefore costs nothing until somebody opens a page. It is stopped when the
-daemon exits. DIR/clusterd-web.log receives its output.
+    DIR/run.json      {"pid", "start", "keeper", "log"}, where "log" is the size of the log before the start
+    DIR/pid           the daemon's pid
+    DIR/exit.json     {"pid", "exit"}, once the daemon has exited
+    DIR/clusterd.log  all output of the daemon
 
-With --services, the keeper runs a shell script in a process group of its own. When the daemon exits, it kills that
-whole group, as if the node had lost power. DIR/services.log receives the output.
+"exit" is the exit status or, as in shells, 128 plus the signal number.
+
+With --web, the keeper also runs the node's web service. SOCKET is the file descriptor of an inherited listening socket.
+The service starts only when a browser connects, so it uses no resources until then. It is stopped when the daemon
+exits. Its output goes to DIR/clusterd-web.log.
+
+With --services, the keeper runs a shell script in a separate process group. When the daemon exits, the keeper kills
+that whole group, as if the node had lost power. The script's output goes to DIR/services.log.
 """
 
 from __future__ import annotations

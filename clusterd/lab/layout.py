@@ -1,16 +1,16 @@
 """Defines the directories and addresses of labs, and the file `lab.json` that describes a lab.
 
-    /var/tmp/clusterd-lab-UID/NAME/          or a symbolic link to the directory given with `--dir`
-        lab.json  cuts.json                  the shape, the cuts
-        arbiter/                             as for a node, without configuration and keys; only with `--arbiter`
+    /var/tmp/clusterd-lab-UID/NAME/          the lab, or a symbolic link to the directory given with `--dir`
+        lab.json  cuts.json                  the lab's settings, and its simulated link failures
+        arbiter/                             like a node's directory, but without configuration and keys
+                                             (only with `--arbiter`)
         n1/ n2/ ...                          corosync.conf authkey identity.key clusterd.sock clusterd.log pid state/
                                              run.json ended.json exit.json (clusterd/lab/process.py)
-                                             web.json clusterd-web.log: the web interface's port, its output
-                                             services.log: the output of the services of `--with`
+                                             web.json clusterd-web.log: the port and the output of the web interface
+                                             services.log: the output of the services selected with `--with`
     /var/tmp/clusterd-lab-UID/NAME.lock      locked while a command changes the lab
 
-Only the user who created a lab can read its directory. This module is on the command line's fast path, so it avoids
-slow imports.
+Only the user who created a lab can read its directory. This module avoids slow imports, so that commands start quickly.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _ARBITER_HOST = 99
 
 
 class Lab:
-    """A lab, as described by `lab.json`.
+    """A test cluster, as described by `lab.json`.
 
     ids:             the nodes' ids, 1 to N.
-    arbiter:         whether an arbiter runs beside the nodes.
-    services:        the further services of each node (clusterd/host/extensions.py).
+    arbiter:         True if the lab includes an arbiter.
+    services:        the extra services that run on each node (clusterd/host/extensions.py).
     votes, settings: the values passed to `lab up`.
     """
 
@@ -70,7 +70,10 @@ class Lab:
         return [*([ARBITER] if self.arbiter else []), *self.ids]
 
     def node(self, text: str) -> int:
-        """Return the id of a node given by id or name, or that of the arbiter. Raises NotFound."""
+        """Return the id for a node's number, a node's name or the word `arbiter`.
+
+        Raises NotFound if the lab has no such node or no arbiter.
+        """
         if text == "arbiter" and self.arbiter:
             return ARBITER
         number = text.removeprefix("n")
@@ -177,7 +180,10 @@ def load(name: str) -> Lab | None:
 
 
 def load_damaged(name: str) -> Lab:
-    """Return a lab whose lab.json cannot be read, so that `lab down` can remove it. Only its node count is known."""
+    """Return a minimal Lab object for a lab whose lab.json is unreadable, so that `lab down` can remove the lab.
+
+    Only the number of nodes is filled in.
+    """
     directory = os.path.realpath(path_of_lab(name))
     nodes = sum(entry.startswith("n") for entry in os.listdir(directory))
     return Lab(name, directory, {"base": 0, "nodes": nodes, "links": 0, "votes": [], "set": []})
@@ -219,7 +225,10 @@ LOCK_TIMEOUT = 120.0
 
 @contextlib.contextmanager
 def locked(name: str) -> Iterator[None]:
-    """Lock the lab against other commands. The kernel releases the lock when its holder exits. Raises Timeout."""
+    """Lock the lab against other commands. The kernel releases the lock if this process exits.
+
+    Raises Timeout if another command holds the lock for longer than LOCK_TIMEOUT.
+    """
     path = path_of_lab(name) + ".lock"
     make_labs_directory()
     deadline = Deadline(LOCK_TIMEOUT)

@@ -1,7 +1,7 @@
-"""Manages a lab's daemon processes: their state, signals and exit status, based on files and /proc.
+"""Manages a lab's daemon processes. It sends them signals, and reads their state and exit status from files and /proc.
 
-A pid is valid only if the start time of its process matches the recorded one. Signals are sent through a pidfd that was
-opened before this check, so a reused pid is never signalled.
+A recorded pid is trusted only if the process's start time matches the recorded start time. Signals are sent through a
+pidfd that was opened before this check, so they never reach another process that has reused the pid.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ class ProcessState(NamedTuple):
 def read_state(directory: str) -> ProcessState:
     """Return the state of a node's daemon.
 
-    Once the daemon has exited, its state is `stopped` if a lab command ended it or its exit status is 0, else `failed`.
+    A daemon that has exited is `stopped` if a lab command ended it or if its exit status is 0. Otherwise, it is
+    `failed`.
     """
     run = layout.read_json(f"{directory}/run.json")
     if run is None:

@@ -39,7 +39,11 @@ class Progress:
 
 
 def wait_until_answering(lab: Lab, nodes: list[int], deadline: float, progress: Progress) -> None:
-    """Wait until each node's daemon answers. Raises ConfigRefused or Failed if a daemon has exited, or Timeout."""
+    """Wait until each node's daemon answers.
+
+    Raises ConfigRefused if a daemon has rejected its configuration, and Failed if it has exited for another reason.
+    Raises Timeout if the deadline passes.
+    """
     for ident in nodes:
         progress(f"waiting for {describe(ident)} to start")
         while not _is_answering(lab, ident):
@@ -66,13 +70,15 @@ def wait_until_complete(lab: Lab, deadline: float, progress: Progress) -> None:
 
 
 def wait_until_stable(lab: Lab, started: list[int], deadline: float, progress: Progress) -> None:
-    """Wait until the started nodes form a stable ring with all reachable running nodes and, if quorate, are synced.
+    """Wait until the started nodes have formed a stable ring with all the running nodes that they can reach.
 
-    If reachability is not transitive (A and B cannot reach each other, but both reach C), the membership cannot be
-    predicted. In that case, a ring is accepted after one second if all its members agree on it.
+    If a started node is quorate, also wait until its store is synced.
 
-    If a node is missing even though there is no cut (for example, because of a firewall), the ring is accepted once it
-    has lasted for three seconds and all paths to the missing node are down.
+    The membership cannot be predicted if reachability is not transitive: A and B both reach C, but not each other.
+    In that case, a ring is accepted after one second if all its members agree on it.
+
+    A node may also be missing without any cut, for example because of a firewall. In that case, the ring is accepted
+    once it has lasted for three seconds and all paths to the missing node are down.
     """
     watch = _RingAges()
 
@@ -118,10 +124,10 @@ class _RingAges:
 
 
 def _unready_store(view: Status, age: float) -> str:
-    """Return the store's state if the store is not ready but should be soon, else "".
+    """Return the store's state if the store is not ready yet but worth waiting for. Otherwise, return "".
 
-    There is no point in waiting for a store that is damaged, has no quorum, or has been synced for some time but is
-    still read-only.
+    A store is not worth waiting for if it is damaged or has no quorum. The same applies if it has been synced for some
+    time but is still read-only.
     """
     state = view["store"]["state"]
     if not view["quorum"]["quorate"] or state not in ("syncing", "synced"):
@@ -154,7 +160,11 @@ def read_statuses(lab: Lab, timeout: float) -> dict[int, Status]:
 
 
 def require_running(lab: Lab, nodes: list[int]) -> None:
-    """Raise an error if a daemon has exited: ConfigRefused with all problems, or Failed with the end of its log."""
+    """Raise an error if the daemon of any of these nodes has exited.
+
+    If the daemon rejected its configuration, raise ConfigRefused with all the problems that it logged. Otherwise, raise
+    Failed with the last lines of its log.
+    """
     for ident in nodes:
         found = process.read_state(lab.node_dir(ident))
         if found.state not in ("running", "paused"):

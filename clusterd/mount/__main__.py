@@ -95,7 +95,7 @@ class Mount:
         following.cancel()
 
     async def _save_drafts(self) -> None:
-        """Save the temporary files that exist only in this process, and log those that are lost."""
+        """Save the temporary files that exist only in this process, and log those that could not be saved."""
         tried = asyncio.Event()
         self._system.save_drafts(tried.set)
         self._pump()
@@ -105,7 +105,7 @@ class Mount:
             self._log.warning(f"{path}: temporary file may be lost: the cluster did not save it before the unmount")
 
     def _on_follow_ended(self, task: asyncio.Task[None]) -> None:
-        """Exit if the task that follows the daemon has failed, because the mounted files would no longer be updated."""
+        """Exit if the task that receives tree updates has failed, because the mounted files would become stale."""
         if not task.cancelled() and (error := task.exception()) is not None:
             self._log.error("internal error, exiting so that the service restarts", exc_info=error)
             self.status = 1

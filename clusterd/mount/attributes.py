@@ -1,8 +1,8 @@
-"""Handles attribute requests for files, links and special files.
+"""Handles requests to get or set the attributes of files, links and special files.
 
-Owner, group and mode depend only on the path, and only the tree's own entries have a time. Setting any other value
-succeeds without effect, because programs such as cp -p, tar, rsync and Ansible treat an error as a failed copy. The
-kernel has already refused such calls by anyone but the owner.
+Owner, group and mode are fixed by the path. Timestamps are also fixed, except for entries of the tree. An attempt to
+change a fixed attribute succeeds but has no effect. Returning an error would make cp -p, tar, rsync and Ansible treat
+the copy as failed. Only the owner's attempts reach this module, because the kernel rejects those of other users.
 """
 
 from __future__ import annotations
@@ -68,7 +68,10 @@ def _set_attributes(core: Core, request: Request, body: requests.SetAttributes) 
 
 
 def _set_special(core: Core, request: Request, name: str, body: requests.SetAttributes) -> None:
-    """Refuse to change the size. Truncating `.debug` succeeds but has no effect."""
+    """Handle setattr on a link or special file.
+
+    A change of size is refused. The exception is `.debug`, where truncation succeeds but has no effect.
+    """
     if body.size is not None and name != ".debug":
         core.reply_error(request, errno.EACCES)
     else:

@@ -1,9 +1,10 @@
-"""Combines small writes of concurrent programs into one transaction, which needs only one disk sync.
+"""Combines small writes from concurrent programs into one transaction, which needs only one disk sync.
 
-While a batch is in flight, further small writes wait for its answer and then form the next batch. A program that writes
-alone never waits. Changes are sent in the order in which they arrive. If the store refuses a batch, nothing has
-changed, and the writes are resent one by one so that each gets its own answer. A later change to a file in a batch
-waits for that batch, because it could otherwise overtake a resent write.
+While a batch is in flight, further small writes are queued and form the next batch. A single writer therefore never
+waits. Changes are sent in the order in which they arrive.
+
+If the store refuses a batch, none of its writes take effect. They are then resent one by one, so that each gets its own
+answer. A later change to one of the batch's files must not overtake a resent write, so it waits for the batch.
 """
 
 from __future__ import annotations
@@ -89,7 +90,10 @@ def _touches(change: KernelChange, writes: list[KernelChange]) -> bool:
 
 
 def _is_small_write(change: KernelChange) -> bool:
-    """Return True for a write that rarely fails, and whose caller does not need its exact revision."""
+    """Return True if a change can be added to a batch.
+
+    This applies to small writes that rarely fail and that can share a revision with other writes.
+    """
     part = change.parts[0]
     if len(change.parts) > 1 or part["op"] not in ("put", "write") or part.get("revision") == 0:
         return False

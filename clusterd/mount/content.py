@@ -57,13 +57,15 @@ def _open_special(core: Core, request: Request, name: str, flags: int) -> None:
 
 
 def _create(core: Core, request: Request, body: requests.Create) -> None:
-    """Create a file and open it.
+    """Handle a Create request: create a file and open it.
 
-    With O_TRUNC, the file is normally not stored until it is closed, so other nodes never see it empty. A file is
-    created in the store immediately in three cases: with O_EXCL, because the cluster must decide whether the file
-    already exists; without O_TRUNC, because data written by several programs must be merged; and for a guest's
-    configuration, because the cluster must check that the guest's number is not in use. A temporary file becomes a
-    draft instead (drafts.py).
+    With O_TRUNC, the file is normally not stored until it is closed, so other nodes never see it empty. In three cases,
+    the file is created in the store immediately:
+    - With O_EXCL, because the cluster must decide whether the file already exists.
+    - Without O_TRUNC, because data written by several programs must be merged.
+    - For a guest's configuration file, because the cluster must check that the guest's number is not in use.
+
+    Temporary files are an exception to these rules: at first, they exist only on this node (drafts.py).
     """
     path = core.resolve_name(request, body.name, making=True)
     if path is None:
@@ -163,7 +165,10 @@ def _write(core: Core, request: Request, body: requests.Write) -> None:
 
 
 def _write_special(core: Core, request: Request, body: requests.Write) -> None:
-    """Turn debug logging on or off. `.debug` accepts `0` or `1`, followed by a newline."""
+    """Handle a write to the special file `.debug`, which turns debug logging on or off.
+
+    The data must be `0` or `1`, followed by a newline.
+    """
     if core.root.text_of(body.handle) is None:
         core.reply_error(request, errno.EBADF)
     elif body.offset or body.data not in (b"0\n", b"1\n"):
@@ -183,7 +188,10 @@ def _flush(core: Core, request: Request, body: requests.Flush) -> None:
 
 
 def _fsync(core: Core, request: Request, body: requests.Fsync) -> None:
-    """Make a file durable. For a directory, save its unsaved temporary files; other changes are already durable."""
+    """Handle fsync(2): make a file or directory durable.
+
+    For a directory, only its unsaved temporary files need to be saved. All other changes are already durable.
+    """
     done = partial(core.reply_done, request)
     if body.directory and (node := core.nodes.get(request.node)) is not None:
         _sync_directory(core, node.path, done)

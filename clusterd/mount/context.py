@@ -38,12 +38,12 @@ open do not receive ESTALE, so they may not see the new one until this time has 
 
 @dataclass(slots=True, eq=False)
 class Listing:
-    """A directory's entries, as they were when the directory was opened.
+    """A snapshot of a directory's entries, taken when the directory was opened.
 
-    state:   identifies the version of the tree.
-    entries: (name, file), sorted; the file is None if the entry is not in the store.
-    room:    bytes of replies that may still be cached in `pages`.
-    pages:   (offset, size) -> reply, for requests that need only names.
+    state:   identifies the version of the tree from which the snapshot was taken.
+    entries: sorted (name, file) pairs. The file is None if the entry is not in the store.
+    room:    how many more bytes may be cached in `pages`.
+    pages:   cached replies to plain READDIR requests, keyed by (offset, size).
     """
 
     state: object
@@ -53,12 +53,13 @@ class Listing:
 
 
 class Core:
-    """A container for the mirror of the tree, the kernel's nodes, the open files and the output queue.
+    """The state that all request handlers share: the mirror of the tree, FUSE nodes, open files and the output queue.
 
     clock:         returns the time in nanoseconds since 1970.
-    show:          passes a changed entry of the mirror on to the kernel, and calls back once programs see it.
-    out:           replies, notifications, and requests to the daemon.
-    changes:       token -> (callback, tree revision when requested, True if all required paths existed then).
+    show:          notifies the kernel that an entry has changed, and calls back once programs see the change.
+    out:           the queue of replies, notifications and requests to the daemon.
+    changes:       the pending changes, by token. Each has a callback, the tree's revision at the time of the request,
+                   and a flag that is True if all paths needed by the change existed at that time.
     fetches:       token -> callback that receives the text of a special file.
     directories:   handle -> listing of the open directory.
     listings:      directory path -> latest listing.
@@ -108,14 +109,21 @@ class Core:
         return self._last
 
     def change(self, part: Part, then: Changed) -> None:
-        """Make a change. Call `then` once it has failed, or is visible here and (except for a draft) durable."""
+        """Apply a change to the tree, and call `then` with the result.
+
+        A successful change is reported once it is both durable and visible on this mount. A change to a draft
+        (a temporary file, see drafts.py) only has to be visible.
+        """
         if self.writable:
             self.drafts.change(part, then)
         else:
             then(Failure(errno.EROFS))
 
     def request(self, parts: list[Part], then: Changed) -> None:
-        """Request changes from the daemon. Call `then` once they are durable and visible here, or have failed."""
+        """Ask the daemon to apply changes to the tree, and call `then` with the result.
+
+        Success is reported once the changes are durable and visible on this mount.
+        """
         if not self.writable:
             then(Failure(errno.EROFS))
             return
@@ -138,7 +146,7 @@ class Core:
         self.out.append(replies.invalidate_inode(node.number, -1))
 
     def attributes(self, node: Inode, thread: int) -> Attributes:
-        """Return the attributes as the calling process sees them, including its own uncommitted writes."""
+        """Return a file's attributes as the calling process sees them, including that process's uncommitted writes."""
         handle = self.handles.writing_handle(node, thread)
         if handle is not None and handle.buffer is not None:
             mtime = handle.buffer.mtime or node.file.mtime
@@ -146,7 +154,7 @@ class Core:
         return self.ownership.file_attributes(node, node.file, node.file.size, node.file.mtime)
 
     def attribute_lifetime(self, node: Inode) -> float:
-        """Return how many seconds the kernel may cache the attributes: 0 while they may differ between processes."""
+        """Return how many seconds the kernel may cache the attributes; 0 if processes may see different values."""
         return 0.0 if node.writers or node.retired else FOREVER
 
     def reply_error(self, request: Request, problem: int) -> None:
@@ -185,11 +193,11 @@ class Core:
             self.out.append(replies.attributes(request.unique, found, self.attribute_lifetime(node)))
 
     def resolve_name(self, request: Request, name: bytes, making: bool = False) -> str | None:
-        """Return the path of a name in the request's directory, or answer with an error and return None.
+        """Return the full path of `name` in the request's directory. On failure, reply with an error and return None.
 
-        making: True if the request creates, removes or renames the entry, which requires a directory that is not
-                retired. A lookup also accepts a retired directory, because the kernel repeats a lookup only once after
-                ESTALE, and passes a second ESTALE on to the program.
+        making: True if the request creates, removes or renames the entry. Such a request fails if the directory is
+                outdated. A lookup is allowed in an outdated directory, because the kernel retries only once after
+                ESTALE. It would pass a second ESTALE on to the program.
         """
         directory = self.nodes.get(request.node)
         if directory is None or (making and not self.is_current(directory, request)):
@@ -211,18 +219,20 @@ class Core:
         return None
 
     def _start_retry(self, request: Request, directory: Inode | None) -> bool:
-        """Return True if the caller may be sent ESTALE to repeat its lookup.
+        """Start tracking a retry of this request. Return True if the request may be answered with ESTALE.
 
-        For a rename, no path is recorded, because either of the two directories may be stale.
+        ESTALE makes the kernel look up the path again. The directory's path is recorded with the retry, except for
+        a rename, where either of the two directories may be the outdated one.
         """
         known = directory is not None and not isinstance(request.body, Rename)
         return self.retries.start(request.pid, directory.path if directory is not None and known else "")
 
     def is_current(self, directory: Inode, request: Request) -> bool:
-        """Return True if the directory may be changed or listed by its path.
+        """Return True if a request to change or list this directory may proceed.
 
-        The kernel caches names for a second, so a request for a retired (removed or replaced) directory may be meant
-        for its successor. The successor is used if the kernel cannot be made to look up the name again.
+        The kernel caches names for a second, so a request may refer to a directory that has been removed or replaced.
+        Normally, the kernel is then made to retry. If that is no longer possible, the request proceeds only if a new
+        directory exists at the same path.
         """
         if not directory.retired:
             return True
@@ -230,11 +240,11 @@ class Core:
         return there is not None and there.directory and not self._start_retry(request, directory)
 
     def current_node(self, number: int, thread: int) -> Inode | int:
-        """Return the node whose attributes answer a request for node `number`, or an error number.
+        """Return the FUSE node to use for an attribute request on node `number`, or an error number.
 
-        A retired node serves only processes that have it open. Other processes get ESTALE, which makes the kernel look
-        up the name again. While a process is reading a retired node, the kernel must not receive a newer version's
-        attributes for it, because the cached pages depend on the node's size.
+        An outdated (retired) node is used only for processes that have it open. Other processes get ESTALE, which makes
+        the kernel look up the name again. While an outdated node is still being read, its attributes must not change,
+        because the kernel's cached pages depend on the file size.
         """
         node = self.nodes.get(number)
         if node is None:
@@ -255,19 +265,19 @@ class Core:
         return self.nodes.node_of(file) if file is not None else self.nodes.at_path(path)
 
     def node_in(self, directory: int, path: str) -> Inode | None:
-        """Return the node of an entry found in this directory.
+        """Return the FUSE node for the entry at `path`, which the kernel is looking up in `directory`.
 
-        The kernel does not allow a directory to have two parents, such as a retired directory and its successor: a
-        rename would fail with ESTALE. So a subdirectory found in a retired directory gets a separate node.
+        If `directory` is outdated (retired), a subdirectory gets a separate node. Otherwise, the kernel would see one
+        node under two parents: the old directory and the new one. Renaming that node would then fail with ESTALE.
         """
         above, node = self.nodes.get(directory), self.node_at(path)
         aside = above is not None and above.retired and node is not None and node.file.directory
         return self.nodes.add_retired(node.file) if aside and node is not None else node
 
     def add_vanished(self, path: str, directory: bool, revision: int) -> Inode:
-        """Return a node for an entry that was created at this revision, but that the mirror does not show.
+        """Return a FUSE node for an entry that was just created at `revision`, but is missing from the mirror.
 
-        Another node has already removed it, or the daemon has exited after its answer.
+        Either another host has already removed the entry, or the daemon exited after confirming its creation.
         """
         node = self.nodes.add_retired(File(path, directory, revision, revision, self.clock(), 0, b""))
         node.gone = True

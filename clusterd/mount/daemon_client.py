@@ -36,14 +36,14 @@ MAX_RECONNECT_DELAY = 0.2
 
 @dataclass(slots=True)
 class _Pending:
-    """A change whose outcome is not known yet.
+    """A change to the tree whose outcome is not known yet.
 
-    deadline:    seconds on the monotonic clock.
+    deadline:    when to give up, in seconds on the monotonic clock.
     ident:       the operation id, or "" if the next attempt needs a new one.
     retries:     number of attempts that have failed.
     may_be_done: True if one of these attempts may have taken effect.
     refused_at:  time of the first refusal, or 0.
-    refusal:     the error number to report at the deadline if no attempt can have taken effect.
+    refusal:     the error number to report at the deadline if the change has certainly not taken effect.
     """
 
     change: KernelChange
@@ -62,7 +62,8 @@ class _Pending:
 class DaemonClient:
     """Connects the file system to the daemon.
 
-    Tree updates use a separate connection, because the daemon reads no requests from a congested connection.
+    Requests and tree updates use separate connections. Otherwise, updates could congest the connection, and the daemon
+    would stop reading requests from it.
 
     pump: called when the file system may have new output.
     """
@@ -103,7 +104,10 @@ class DaemonClient:
             self._failures += 1
 
     async def _stay_connected(self) -> None:
-        """Open both connections and wait until one ends. Raises the reason."""
+        """Open the connections for requests and for tree updates, and wait until one of them ends.
+
+        Raises the error that ended the connection.
+        """
         calls = self._calls = await DaemonConnection.open(self._socket)
         try:
             tree = await DaemonConnection.open(self._socket)
@@ -136,20 +140,28 @@ class DaemonClient:
             self._pump()
 
     def _stop_waiting(self, upto: int) -> None:
-        """Answer the changes up to token `upto` now. The tree was replaced, so their revisions may never appear."""
+        """Report success for acknowledged changes without waiting for them to appear in the mirror.
+
+        This is needed after the whole tree has been replaced, because their revisions may then never appear.
+
+        upto: the highest token of the changes to report.
+        """
         self._system.stop_waiting(upto)
         self._pump()
 
     # --- changes -------------------------------------------------------------------------------------------------
 
     def prepare(self) -> None:
-        """Prefetch the log index for the next operation id if the known index is old, because a change is coming."""
+        """Refresh the cached copy of the daemon's log index if it is old, in anticipation of a change.
+
+        The change's operation id will contain this index.
+        """
         calls = self._calls
         if calls is not None and not calls.ended.done() and calls.hello.log_index_is_old(monotonic()):
             self._request_log_index(calls)
 
     def change(self, change: KernelChange) -> None:
-        """Start a change. The file system receives the result later."""
+        """Start sending a change to the daemon. `FileSystem.on_changed` later receives the result."""
         self._attempt(_Pending(change, monotonic() + OUTCOME_TIMEOUT))
 
     def _attempt(self, pending: _Pending) -> None:
@@ -171,7 +183,10 @@ class DaemonClient:
                 self._on_answer(pending, error)
 
     def _request_log_index(self, calls: DaemonConnection) -> list[_Pending]:
-        """Request the log index, unless that is in progress. Return the list of the changes that wait for it."""
+        """Ask the daemon for its log index, unless such a request is already pending.
+
+        Return the list of changes that are waiting for the index. The caller may append to it.
+        """
         if self._unnumbered is None:
             self._unnumbered = []
             calls.call("ping", {}, DEFAULT_TIMEOUT, partial(self._on_log_index, calls, monotonic()))
@@ -198,7 +213,7 @@ class DaemonClient:
             asyncio.get_running_loop().call_later(verdict, self._attempt, pending)
 
     def _judge(self, pending: _Pending, error: ClientError) -> float | Failure:
-        """Return the seconds until the next attempt, or a Failure if the change must not be retried."""
+        """Decide whether to retry a change after `error`. Return the delay in seconds, or a Failure to give up."""
         pause = _retry_delay(pending.retries)
         if error.final:
             pending.may_be_done = False
@@ -229,9 +244,11 @@ class DaemonClient:
         self._pump()
 
     def _query_lock(self, path: str, ident: str, until: float) -> None:
-        """Find out whether a mkdir that has timed out has taken a lock, which its caller will never release.
+        """Check whether a timed-out mkdir acquired a lock after all. If so, release the lock.
 
-        until: seconds on the monotonic clock. By then, the lock has expired.
+        The program that called mkdir has received an error, so it will not release the lock itself.
+
+        until: when to stop checking, in seconds on the monotonic clock. By then, the lock has expired.
         """
 
         def answered(answer: Mapping[str, Any] | ClientError) -> None:
@@ -250,7 +267,7 @@ class DaemonClient:
     # --- special files -------------------------------------------------------------------------------------------
 
     def fetch(self, fetch: Fetch) -> None:
-        """Request the text of a special file. The file system receives it later, or None."""
+        """Request the text of a special file. `FileSystem.on_fetched` later receives the text, or None on failure."""
         calls, answered = self._calls, partial(self._on_fetched, fetch)
         if calls is None or calls.ended.done():
             answered(NoDaemon("the daemon is unreachable"))
@@ -271,7 +288,7 @@ def _retry_delay(failures: int) -> float:
 
 
 def failure_of(error: ClientError) -> Failure:
-    """Return the Failure for a client error. For a revision conflict, it includes the current revision."""
+    """Convert a ClientError to a Failure. After a revision conflict, the Failure includes the current revision."""
     name = str(error.details.get("errno", "EIO"))
     current = error.current_revision if isinstance(error, Conflict) and name == "ESTALE" else None
     return Failure(getattr(errno, name, errno.EIO), current)

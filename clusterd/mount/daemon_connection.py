@@ -1,7 +1,7 @@
 """Connects to the daemon's local socket and passes each message straight to a callback.
 
-The calling program blocks during each change. The tasks, futures and timers of `AsyncClient` would add several
-iterations of the event loop to that time.
+`AsyncClient` is not used, because its tasks, futures and timers take several extra iterations of the event loop.
+Programs block while their changes are in progress, so they would have to wait longer.
 """
 
 from __future__ import annotations
@@ -22,10 +22,11 @@ Answered = Callable[[Any], None]
 
 
 class DaemonConnection(asyncio.Protocol):
-    """A connection for any number of concurrent calls, and for one subscription.
+    """A connection to the daemon that carries any number of concurrent calls and one subscription.
 
     hello: the daemon's greeting.
-    ended: receives the reason once the connection has ended: a ClientError, or the exception that a callback raised.
+    ended: a future that resolves when the connection ends. Its result is the reason: a ClientError, or an exception
+           that a callback raised.
     """
 
     hello: Hello
@@ -45,7 +46,7 @@ class DaemonConnection(asyncio.Protocol):
 
     @classmethod
     async def open(cls, path: str) -> DaemonConnection:
-        """Connect and exchange greetings. Raises ClientError."""
+        """Connect to the daemon's socket and exchange greetings. Raises ClientError on failure."""
         try:
             sock = connect(path, 0)
             _, connection = await asyncio.get_running_loop().create_unix_connection(lambda: cls(path, sock), sock=sock)
@@ -71,7 +72,10 @@ class DaemonConnection(asyncio.Protocol):
             return True
 
     def call(self, operation: str, arguments: Mapping[str, Any], seconds: float, then: Answered) -> None:
-        """Send a request on a connection that has not ended. Raises UsageError if it cannot be encoded."""
+        """Send a request to the daemon, and pass the result or error to `then`. The connection must still be open.
+
+        Raises UsageError if the request cannot be encoded.
+        """
         ident, data = self._protocol.request(operation, arguments)
         self._transport.write(data)
         deadline = monotonic() + seconds
@@ -82,7 +86,7 @@ class DaemonConnection(asyncio.Protocol):
     def subscribe(
         self, operation: str, arguments: Mapping[str, Any], on_event: Callable[[Mapping[str, Any]], None]
     ) -> None:
-        """Pass the events of a subscription to `on_event`. The connection ends with the subscription."""
+        """Start a subscription and pass its events to `on_event`. If the subscription ends, so does the connection."""
         self._on_event = on_event
         self._subscription, data = self._protocol.request(operation, arguments)
         if not self.ended.done():
@@ -101,7 +105,7 @@ class DaemonConnection(asyncio.Protocol):
             then(OutcomeUnknown("the daemon closed the connection without responding"))
 
     def _start_timer(self, deadline: float) -> None:
-        """Start the timer that all calls share. Most calls are answered without touching it."""
+        """Set the timeout timer to fire at `deadline`. All calls share this timer, so most never need to reset it."""
         if self._timer is not None:
             self._timer.cancel()
         self._timer = self._loop.call_later(max(0.001, deadline - monotonic()), self._on_timer)

@@ -1,13 +1,12 @@
-"""Keeps new temporary files on this node for a moment, so that writing and renaming one is a single durable step.
+"""Keeps new temporary files on this node briefly, so that writing a file and renaming it takes only one durable step.
 
-A *draft* is such a file (temporary_names.py). The mirror shows it like any other file, and changes to it are applied
-here instead of in the store. Its rename becomes one transaction, which creates the file and renames it. A draft that is
-synced, grows large or is not renamed soon is *saved*: it becomes an ordinary file of the store.
-docs/reference/mounted-tree.md,
-"Temporary files", has the guarantees. Invariants between calls:
-    a draft never replaces an entry of the store that has its name; it hides that entry on this node
-    a draft does not change while the store is working on it
-    a call that has waited for a draft never reaches another file with its name
+Such a file is called a *draft* (temporary_names.py). The mount's copy of the tree shows it like any other file, but
+changes to it are applied locally instead of in the store. Renaming a draft sends one transaction, which creates the
+file and renames it. A draft that is synced, grows large or is not renamed soon is *saved*: it becomes an ordinary file
+in the store. For the guarantees, see docs/reference/mounted-tree.md, "Temporary files". Invariants between calls:
+    a draft never replaces a store entry with the same name; it only hides that entry on this node
+    a draft does not change while a request to store it is in flight
+    a call that has waited for a draft never acts on another file with the same name
 """
 
 from __future__ import annotations
@@ -58,13 +57,13 @@ class Host(Protocol):
 
 @dataclass(slots=True, eq=False)
 class _Draft:
-    """The state of a draft. The mirror has its content.
+    """The state of a temporary file that exists only on this node. Its content is kept in the Mirror.
 
-    due:      True if the next check saves it.
-    reported: True if the log says that it could not be saved.
-    waiting:  calls to continue once the store has answered, or None if the store is not working on it.
-    end:      None while it is a draft. Then 0, or the error number if it was lost.
-    gone:     True once it has been renamed or removed.
+    due:      True if the next periodic check will save the file.
+    reported: True if a failure to save the file has been logged.
+    waiting:  the calls to resume once the store has answered; None if no request is in flight.
+    end:      None while the file is still a draft. After that, the error number if the file was lost, otherwise 0.
+    gone:     True once the file has been renamed or removed.
     """
 
     path: str
@@ -76,9 +75,9 @@ class _Draft:
 
 
 class Drafts:
-    """Tracks the drafts of a mount. Every change passes through `change`.
+    """Tracks the temporary files that exist only on this node (drafts). All changes go through the `change` method.
 
-    lost: the names of the drafts that were lost.
+    lost: the paths of the drafts that were lost.
     """
 
     def __init__(self, host: Host) -> None:
@@ -109,7 +108,7 @@ class Drafts:
     def _has_room(self, size: int) -> bool:
         """Return True if the store has room for a file of this size, even if all drafts grow to MAX_BYTES.
 
-        Near a limit, the store decides, so that `open` and `close` report ENOSPC.
+        When the store is nearly full, files are not kept as drafts. That way, `open` and `close` can report ENOSPC.
         """
         mirror, count = self._mirror, len(self._drafts)
         assert mirror.mark is not None
@@ -120,7 +119,10 @@ class Drafts:
     # --- changes -------------------------------------------------------------------------------------------------
 
     def change(self, part: Part, then: Changed) -> None:
-        """Apply a change to a draft, or request it from the store after saving the drafts that it depends on."""
+        """Apply a change locally if it affects a draft. Otherwise, send it to the store.
+
+        Any drafts that the change depends on are saved first.
+        """
         path, to = part["path"], part.get("to")
         draft = self._drafts.get(path)
         again = partial(self._resume, draft, part, then)
@@ -141,9 +143,10 @@ class Drafts:
             self._save(draft, lambda problem: then(Failure(problem)) if problem else again())
 
     def _resume(self, draft: _Draft | None, part: Part, then: Changed) -> None:
-        """Resume a postponed change. Fail it if its draft has been lost, renamed or removed in the meantime.
+        """Resume a change that had to wait for a draft (a temporary file that exists only on this node).
 
-        After ENOENT, an open file determines its path again (handles.py).
+        The change fails with EIO if the draft has since been lost, and with ENOENT if it has been renamed or removed.
+        After ENOENT, handles.py looks up an open file's new path and retries the commit.
         """
         if draft is not None and (draft.end or draft.gone):
             then(Failure(errno.EIO if draft.end else errno.ENOENT))
@@ -156,14 +159,17 @@ class Drafts:
         then(result)
 
     def _is_current(self, part: Part, draft: _Draft | None) -> bool:
-        """Return False if the change requires a draft revision that is outdated, or whose draft no longer exists."""
+        """Return False if a change expects a draft revision that is outdated, or whose draft no longer exists."""
         revision = part.get("revision")
         if revision is None:
             return True
         return bool(revision < _FIRST_NUMBER if draft is None else revision == self._file(draft).revision)
 
     def _find_obstacle(self, path: str, to: str | None) -> _Draft | None:
-        """Return a draft that must be saved before a change: one at the rename target, or one below either path."""
+        """Return a draft that must be saved before `path` is changed or renamed to `to`, or None.
+
+        This applies to a draft at `to`, and to any draft inside a directory at `path` or `to`.
+        """
         for at, draft in self._drafts.items():
             if at.startswith(f"{path}/") or (to is not None and (at == to or at.startswith(f"{to}/"))):
                 return draft
@@ -173,7 +179,10 @@ class Drafts:
         return self._mirror.drafts[draft.path]
 
     def _apply(self, draft: _Draft, part: Part, then: Changed) -> bool:
-        """Apply a change as the store would (cfs/tree/apply.py). Return False if only the store can apply it."""
+        """Apply a change to a local draft, following the store's rules (cfs/tree/apply.py).
+
+        Return False if the change cannot be applied locally and must go to the store.
+        """
         file, op = self._file(draft), part["op"]
         data = part.get("data", file.data)
         if op == "write":
@@ -193,9 +202,10 @@ class Drafts:
         return True
 
     def _rename(self, draft: _Draft, part: Part, then: Changed, taken: bool) -> None:
-        """Create the file in the store and rename it, in one transaction.
+        """Rename a draft: create it in the store and move it to its new path, in one transaction.
 
-        taken: True if another node has created a file with the draft's name. The transaction then uses another name.
+        taken: True if another node has created a file with the draft's name. The draft is then created under a
+               different temporary name.
         """
         file = self._file(draft)
         above, slash, _ = file.path.rpartition("/")
@@ -218,9 +228,10 @@ class Drafts:
         self._store([_creation(file, path), {**part, "path": path, "mtime": file.mtime}], answered)
 
     def _store(self, parts: list[Part], then: Changed) -> None:
-        """Request the changes that store a draft. Their outcome is unknown if the tree is replaced in the meantime.
+        """Send the transaction that creates a draft in the store, and pass the result to `then`.
 
-        The revision in the answer may then be the inode number of any other file.
+        If the whole tree is replaced before the answer arrives, the outcome is reported as unknown (ETIMEDOUT). The
+        returned revision serves as the file's inode number, which may belong to another file in the new tree.
         """
         before = self._mirror.mark
         assert before is not None
@@ -236,7 +247,10 @@ class Drafts:
     # --- saving --------------------------------------------------------------------------------------------------
 
     def save(self, wanted: Callable[[File], bool], then: Then) -> None:
-        """Save the wanted drafts at the same time. Call `then` once all have been tried, with the first error or 0."""
+        """Save all drafts for which `wanted` returns True, concurrently.
+
+        Once every attempt has finished, call `then` with the first error number, or 0.
+        """
         drafts = [draft for draft in self._drafts.values() if wanted(self._file(draft))]
         problems: list[int] = []
 
@@ -271,7 +285,7 @@ class Drafts:
             self._lose(draft, result.errno, partial(then, result.errno))
 
     def _on_stored(self, draft: _Draft, path: str, inode: int, then: Callable[[], None]) -> None:
-        """Replace a draft by the file that the store has created from it. Programs that have it open continue."""
+        """Replace a draft with the file that the store has created from it. Open handles switch to the new file."""
         before = self._file(draft).inode
         self._end(draft, 0)
         self._host.nodes.renumber(path, before, inode)
@@ -283,7 +297,10 @@ class Drafts:
             self._continue(draft, then)
 
     def _lose(self, draft: _Draft, problem: int, then: Callable[[], None]) -> None:
-        """Drop a draft after a save that failed for good (its directory is gone) or whose outcome is unknown."""
+        """Discard a draft that could not be saved, and record the loss.
+
+        Either the save failed permanently (the directory is gone), or its outcome is unknown.
+        """
         reported = errno.ETIMEDOUT if problem == errno.ETIMEDOUT else errno.EIO
         self._host.handles.fail(self._file(draft).inode, reported)
         self.lost.add(draft.path, reported)
@@ -298,13 +315,13 @@ class Drafts:
         self._mirror.remove_draft(draft.path)
 
     def _continue(self, draft: _Draft, then: Callable[[], None]) -> None:
-        """Call `then` now that the store has answered, then resume the calls that were waiting for the draft."""
+        """Handle the end of a store request: call `then`, and resume the calls that were waiting for the draft."""
         waiting, draft.waiting = draft.waiting or [], None
         for call in (then, *waiting):
             call()
 
     def on_timer(self) -> None:
-        """Save the drafts that have not been renamed in time, and retry those that the store has refused."""
+        """Save the drafts that were not renamed in time, and retry the saves that the store has refused."""
         self._timer_running = False
         for draft in list(self._drafts.values()):
             if draft.due and draft.waiting is None and self._is_worth_trying(draft):
@@ -313,7 +330,10 @@ class Drafts:
         self._start_timer()
 
     def _is_worth_trying(self, draft: _Draft) -> bool:
-        """Return False if the store would refuse the draft again for lack of space. Each refusal grows the log."""
+        """Return False if saving the draft would fail again for lack of space.
+
+        Such attempts are avoided because even a refused operation adds an entry to the store's log.
+        """
         mirror = self._mirror
         assert mirror.mark is not None
         limits, size = mirror.mark["limits"], self._file(draft).size
@@ -333,5 +353,5 @@ class Drafts:
 
 
 def _creation(file: File, path: str) -> Part:
-    """Return the change that creates a draft in the store, unless the name is taken."""
+    """Return the operation that creates a draft in the store. The operation fails if the path already exists."""
     return {"op": "put", "path": path, "data": file.data, "revision": 0, "mtime": file.mtime}

@@ -32,7 +32,7 @@ class Fetch:
 
 @dataclass(slots=True)
 class Notice:
-    """A notification to the kernel. Once it has taken effect, FileSystem.on_notified receives `token`."""
+    """A notification to the kernel whose completion is reported by calling FileSystem.on_notified with `token`."""
 
     token: int
     notification: Notification

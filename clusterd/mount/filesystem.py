@@ -50,10 +50,12 @@ _HANDLERS: dict[type, Handler] = {
 
 
 class FileSystem:
-    """A mounted file system without I/O: feed it requests and events, then send what `next_output` returns.
+    """The I/O-free core of the mounted file system.
+
+    The caller feeds it kernel requests and daemon events, and then sends whatever `next_output` returns.
 
     owner, group: the user id and group id of all files (see Ownership).
-    caller:       information about the calling processes.
+    caller:       provides information about the processes that access the file system.
     clock:        returns the time in nanoseconds since 1970.
     """
 
@@ -83,7 +85,7 @@ class FileSystem:
 
     @property
     def mark(self) -> Mapping[str, Any] | None:
-        """The mirror's position in the tree's history, from which a new connection continues."""
+        """The position that the mirror has reached in the tree's history. Updates resume there after a reconnect."""
         return self._core.mirror.mark
 
     def is_idle(self) -> bool:
@@ -91,12 +93,12 @@ class FileSystem:
         return not (self._core.changes or self._core.fetches or self._waiting)
 
     def kernel_has(self, number: int) -> bool:
-        """Return True if the kernel has this node, or will have it once the lookup in progress has returned."""
+        """Return True if the kernel holds a reference to this FUSE node, or will once its pending lookup returns."""
         node = self._core.nodes.get(number)
         return node.lookups > 0 if node is not None else self._core.root.name_of(number) is not None
 
     def serve(self, request: Request) -> None:
-        """Handle one kernel request. The reply becomes an output, immediately or later."""
+        """Handle one kernel request. The reply is queued for `next_output`, either now or later."""
         kind = type(request.body)
         if request.pid in self._core.retries:
             self._track_retry(request)
@@ -159,8 +161,8 @@ class FileSystem:
     def _extend_node(self, node: Inode, file: File) -> None:
         """Make appended data visible to programs that are reading the file.
 
-        Beyond the old end of the file, cached pages contain zeros. The kernel must discard these pages before it
-        receives the new size. Pages that it rereads in the meantime already have the new content.
+        The kernel's cached pages contain zeros beyond the old end of the file. The kernel must therefore discard these
+        pages before it receives the new size. If it rereads them in the meantime, it already gets the new content.
         """
         self._core.handles.extend_readers(node, file)
         token = self._core.new_number()
@@ -168,7 +170,10 @@ class FileSystem:
         self._core.out.append(Notice(token, replies.invalidate_inode(node.number, node.file.size)))
 
     def on_notified(self, token: int) -> None:
-        """Show the appended data, now that the kernel has discarded the old pages."""
+        """Finish an append to a file that is being read: make the new size visible.
+
+        Called once the kernel has processed the `Notice` with this token and discarded the old cached pages.
+        """
         core, node = self._core, self._growing.pop(token)
         if node in self._growing.values():  # extended again: pages read since the first notice are too short
             return
@@ -180,7 +185,7 @@ class FileSystem:
         self._answer_shown()
 
     def _answer_shown(self) -> None:
-        """Answer the changes whose revision is now fully visible."""
+        """Answer the pending changes that are now visible to programs on this mount."""
         if self._growing:
             return
         waiting, self._waiting = self._waiting, []
@@ -191,26 +196,26 @@ class FileSystem:
                 self._waiting.append((token, revision, then))
 
     def on_disconnected(self) -> None:
-        """Make the tree read-only, and discard the events of any incomplete update (those after the last mark).
+        """Make the tree read-only, and discard any partially received update.
 
-        Must be called whenever the connection is lost. Changes that the daemon has acknowledged are answered after
-        reconnection, once the mirror shows them.
+        Call this whenever the connection to the daemon is lost. Changes that the daemon has already acknowledged are
+        answered after reconnecting, once they appear in the local copy of the tree.
         """
         self._core.connected = self._replacing = False
         self._core.mirror.restart()
         self._update_ownership()
 
     def on_long_absence(self) -> None:
-        """Stop waiting for an unreachable daemon: answer acknowledged changes before the mirror shows them."""
+        """Give up on an unreachable daemon: answer acknowledged changes even though they are not visible yet."""
         self._daemon_absent = True
         self.stop_waiting()
 
     def new_token(self) -> int:
-        """Return a token that is higher than those of all earlier changes and lower than those of all later ones."""
+        """Return a new token. Tokens increase, so it separates all earlier changes from all later ones."""
         return self._core.new_number()
 
     def stop_waiting(self, upto: int | None = None) -> None:
-        """Answer acknowledged changes before the mirror shows them.
+        """Answer the changes that the daemon has acknowledged, without waiting for them to become visible.
 
         upto: the highest token of the changes to answer, or None for all changes.
         """
@@ -240,15 +245,21 @@ class FileSystem:
             self._answer_shown()
 
     def on_unwanted_lock(self, path: str, revision: int) -> None:
-        """Release the lock that a failed mkdir has created at this revision, unless a program has renewed it."""
+        """Release a lock that was acquired at `revision` even though its mkdir reported a failure.
+
+        The lock is kept if a program has renewed it since.
+        """
         self._core.late_releases.add(Lock(path, revision))
 
     def on_timer(self) -> None:
-        """Continue after the time that a `Timer` has requested."""
+        """Handle the expiry of a `Timer`: save the temporary files that are due."""
         self._core.drafts.on_timer()
 
     def save_drafts(self, then: Callable[[], None]) -> None:
-        """Save all drafts before the process exits. Call `then` once the store has accepted or refused each."""
+        """Save all temporary files that exist only on this node, because the process is about to exit.
+
+        Call `then` once the store has accepted or refused each of them.
+        """
         self._core.drafts.save(lambda _: True, lambda _: then())
 
     def draft_paths(self) -> list[str]:
@@ -263,7 +274,7 @@ class FileSystem:
         self._core.fetches.pop(token)(text)
 
     def _apply_renames(self, changed: set[str]) -> None:
-        """Move the nodes of entries renamed through this mount, once the mirror shows the rename.
+        """Update the paths of FUSE nodes that were renamed through this mount, once the mirror shows the rename.
 
         The kernel updates its own paths when it receives the reply to the rename.
         """
@@ -281,9 +292,9 @@ class FileSystem:
                     moved.file = there
 
     def _update_ownership(self) -> None:
-        """Make the kernel reread all attributes if `writable`, the group or this node's name has changed.
+        """Invalidate all attributes in the kernel if the tree's writability, group or local node name has changed.
 
-        The root directory and its links come first, because programs use their modes to test for quorum.
+        The root directory and its symbolic links are invalidated first, because programs test their modes for quorum.
         """
         core = self._core
         if not core.ownership.update(core.mirror.mark, core.writable):

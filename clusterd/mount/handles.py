@@ -1,8 +1,10 @@
 """Manages open files: what each program reads and writes, and how its writes become a single store operation.
 
-Reads use the kernel's page cache and the content at the time of opening, even if the file is replaced or removed later.
-Writes bypass the page cache and are collected in a buffer (write_buffers.py), which close and fsync commit. Both calls
-return once enough nodes have the operation on disk (docs/reference/guarantees.md, S1) and this mount shows it.
+Reads go through the kernel's page cache. They return the content at the time of opening, even if the file is later
+replaced or removed. Writes bypass the page cache and are collected in a buffer (write_buffers.py).
+
+close(2) and fsync(2) commit the buffer. They return once enough nodes have the operation on disk
+(docs/reference/guarantees.md, S1) and it is visible on this mount.
 """
 
 from __future__ import annotations
@@ -44,9 +46,9 @@ class Caller(Protocol):
         ...
 
     def has_open(self, thread: int, path: str) -> bool | None:
-        """Return True if this thread's process has the path open or as its working directory.
+        """Return True if this thread's process has `path` open or uses it as its working directory.
 
-        This includes paths that have since been removed. Return None if this cannot be determined.
+        This also holds if the path has since been removed. Return None if the answer cannot be determined.
         """
         ...
 
@@ -61,11 +63,11 @@ class Handle:
     thread:     the thread that opened the file.
     processes:  the process that opened the file for writing, then others that have written to it. Empty for readers.
     cached:     True if the file is read through the page cache.
-    failed:     error number of a failed write or commit, or 0. After a failure, nothing more is committed, because the
-                content would be incomplete, or would appear even though the program has received an error.
-    detached:   True if the store has the file, but the mirror does not. Further writes fail.
+    failed:     error number of a failed write or commit, or 0. Nothing is committed after a failure. Otherwise, the
+                store would get incomplete content, or content for which the program has received an error.
+    detached:   True if the file is in the store but missing from the mirror. Further writes fail.
     committing: True while a commit is in progress.
-    waiting:    calls to continue after the commit.
+    waiting:    calls to resume after the commit.
     """
 
     number: int
@@ -86,7 +88,7 @@ class Handle:
 class Handles:
     """Manages all open files.
 
-    change: makes a change, and calls back with the result once the mirror shows it.
+    change: a function that applies a change to the tree. It calls back with the result once the mirror is up to date.
     """
 
     def __init__(
@@ -112,9 +114,9 @@ class Handles:
     # --- opening -------------------------------------------------------------------------------------------------
 
     def open(self, node: Inode, flags: int, thread: int) -> tuple[Handle, Opened] | int:
-        """Open a file. Return it with its `Opened` flags, or an error number.
+        """Open a file. Return the new handle and its `Opened` flags, or an error number.
 
-        On ESTALE, the kernel looks up the name again and opens the node that it finds.
+        If the error is ESTALE, the kernel looks up the name again and opens the node that it finds.
         """
         file = self._mirror.find(node.path) if node.retired else node.file
         if file is None or file.directory:
@@ -134,7 +136,7 @@ class Handles:
         return self._add(node, file, thread, buffer), Opened.DIRECT_IO
 
     def open_vanished(self, node: Inode, flags: int, thread: int) -> tuple[Handle, Opened]:
-        """Open a new, empty file that the mirror does not show."""
+        """Open a newly created, empty file that is missing from the mount's copy of the tree."""
         if flags & os.O_ACCMODE == os.O_RDONLY:
             return self._open_reading(node, node.file, thread)
         buffer = WriteBuffer(b"", new=False, append=bool(flags & os.O_APPEND))
@@ -145,10 +147,10 @@ class Handles:
         return handle, Opened.DIRECT_IO
 
     def reserve(self, path: str, thread: int) -> None:
-        """Prevent other threads from reading this path through the page cache until this thread has opened it.
+        """Reserve a path for `thread`: until it has opened the file, other threads bypass the page cache for this path.
 
-        The thread is looking up the path again after ESTALE. If it then opens the file for writing, the kernel empties
-        the page cache.
+        `thread` has received ESTALE and is looking up the path again. If it then opens the file for writing, the kernel
+        empties the page cache. That would disturb any other threads that read through the cache.
         """
         if len(self._reserved) >= _RESERVED:
             self._reserved = {at: by for at, by in self._reserved.items() if any(one in self._retries for one in by)}
@@ -197,7 +199,10 @@ class Handles:
                 handle.content = file.data
 
     def release(self, handle: Handle) -> None:
-        """Close a file after its last descriptor, and commit any remaining writes. Errors can no longer be reported."""
+        """Free a handle after its last descriptor has been closed.
+
+        Any remaining writes are committed first. If that fails, the error is not reported.
+        """
         if handle.committing:
             handle.waiting.append(lambda: self.release(handle))
         elif handle.buffer is not None and handle.buffer.changed and not handle.failed:
@@ -265,7 +270,10 @@ class Handles:
             then(problem)
 
     def _check_growth(self, handle: Handle, buffer: WriteBuffer, end: int, writing: bool = True) -> int:
-        """Return an error number if the file would be too large, memory is low or a write has failed, else 0."""
+        """Return 0 if the file may be written or resized up to offset `end`, otherwise an error number.
+
+        The check fails if the file would be too large, the write buffers are full, or an earlier write has failed.
+        """
         if handle.detached:
             handle.failed = handle.failed or errno.EIO
         if handle.failed:
@@ -313,8 +321,8 @@ class Handles:
     def _process_of(self, handle: Handle, thread: int) -> int:
         """Return the id of the process to which a thread belongs.
 
-        Reading the id from /proc takes longer than the rest of the call, so known threads are checked first. The first
-        thread of a process, often the only one, has the same id as the process.
+        Reading the id from /proc is slow compared with the rest of a request, so the ids stored in `handle` are tried
+        first. This often works, because a process's main thread has the same id as the process.
         """
         if thread == handle.thread:
             return handle.processes[0]
@@ -341,15 +349,14 @@ class Handles:
     # --- committing ----------------------------------------------------------------------------------------------
 
     def flush(self, handle: Handle, thread: int, then: Then) -> None:
-        """Commit the file when a descriptor is closed, unless a later close will do so.
+        """Commit the buffered writes when a descriptor is closed, unless a later close will do so.
 
-        A forked process inherits all descriptors. When it closes one, the file is committed only if the forked process
-        has written to the file and the process that opened the file has closed it. As a result, `{ one; two; } > file`
-        makes a single change.
+        A forked child inherits all descriptors. A close by the child commits only if the child has written to the file
+        and the process that opened the file has already closed it. So `{ one; two; } > file` makes a single change.
 
-        A file that has been truncated on opening but not written to is not committed while the same process has another
-        descriptor for it. For `> file`, a shell opens the file with one descriptor and writes through another. The file
-        must not appear empty in between.
+        A truncated, still empty file is not committed while the process has another descriptor for it. For `> file`,
+        a shell opens the file with one descriptor, closes that, and writes through another. The file must not appear
+        empty in between.
         """
         if handle.buffer is None or self._has_later_close(handle, handle.buffer, thread):
             then(0)
@@ -357,10 +364,10 @@ class Handles:
             self.sync(handle, then)
 
     def _has_later_close(self, handle: Handle, buffer: WriteBuffer, thread: int) -> bool:
-        """Return True if a later close will commit the file.
+        """Return True if the commit can be left to a later close of the same open file.
 
-        If that cannot be determined, the answer is True, so that other nodes never see an incomplete file. The last
-        close then commits it without waiting.
+        If in doubt, return True, so that other nodes never see an incomplete file. At worst, the file is then committed
+        after the last close, and the program does not wait for the result.
         """
         process, opener = self._process_of(handle, thread), handle.processes[0]
         if process == opener:
@@ -380,7 +387,10 @@ class Handles:
             self._commit(handle, then)
 
     def _commit(self, handle: Handle, then: Then) -> None:
-        """Commit the buffer as one operation, applied to the latest content if another program has changed the file."""
+        """Commit the buffered writes as one store operation.
+
+        If the file has changed since it was opened, the writes are applied to its latest content.
+        """
         buffer = handle.buffer
         assert buffer is not None
         if handle.failed:  # while an earlier attempt was waiting
@@ -403,47 +413,46 @@ class Handles:
         self._change(part, lambda result: self._on_result(handle, then, result, seen))
 
     def on_tree_replaced(self) -> None:
-        """Fail further writes to files whose identity is uncertain because the whole tree has been replaced.
+        """Handle a replacement of the whole tree: fail writes to open files that can no longer be identified.
 
-        The new tree belongs to another history, in which the same inode number may refer to a different file. So only
-        files that still have both their inode number and their path can be written to.
+        The new tree has a different history, so the same inode number may now refer to a different file. An open file
+        stays writable only if its inode number still belongs to the same path.
         """
         for handle in self._open.values():
             if handle.buffer is not None and handle.inode and self._mirror.path_of(handle.inode) != handle.node.path:
                 handle.failed = handle.failed or (errno.ETIMEDOUT if handle.committing else errno.EIO)
 
     def renumber(self, before: int, inode: int) -> None:
-        """Point the open handles of a saved draft at its new inode number in the store. before: the draft's number."""
+        """Replace the temporary inode number `before` with `inode` in all handles, once the file is in the store."""
         for handle in self._open.values():
             if handle.inode == before:
                 handle.inode = inode
 
     def detach(self, inode: int) -> None:
-        """Fail uncommitted and future writes to a draft that was saved but does not appear in the mirror yet."""
+        """Make uncommitted and future writes fail for a temporary file that is in the store but not in the mirror."""
         for handle in self._open.values():
             if handle.buffer is not None and handle.inode == inode:
                 handle.detached = True
                 handle.failed = handle.failed or (errno.EIO if handle.buffer.changed else 0)
 
     def fail(self, inode: int, problem: int) -> None:
-        """Mark all handles of a lost draft as failed, so that writes fail, and so does fsync even for readers.
+        """Mark all handles of a lost temporary file as failed. Writes and fsync then fail, even on read-only handles.
 
-        problem: the error number for handles without uncommitted writes. Others get EIO, because their writes are lost.
+        problem: the error number to report. Handles with uncommitted writes report EIO instead, as their data is lost.
         """
         for handle in self._open.values():
             if handle.inode == inode:
                 handle.failed = errno.EIO if handle.buffer is not None and handle.buffer.changed else problem
 
     def _target_path(self, handle: Handle) -> str | None:
-        """Return the path at which to save the buffer, or None if the writes are dropped because the file was removed.
+        """Return the path to which the buffered writes are committed, or None if they must be dropped.
 
-        If a program on this host has removed the file, all writes are dropped. Otherwise, a file written as a whole is
-        saved under its original name in its original directory, even if another node has renamed either. Partial writes
-        follow a renamed file, and are dropped if another node has removed it.
-
-        Appended data is saved even if another node has removed or replaced the file. This may have happened before the
-        file was opened here, while this mount still showed the old one. So the data goes to the file that now has this
-        name.
+        If a program on this host has removed the file, all writes are dropped. Otherwise, the kind of write decides:
+        - A completely rewritten file is saved under its original name in its original directory. This holds even if
+          another node has renamed the file or the directory.
+        - Partial writes go to the file's new path if it was renamed. They are dropped if another node has removed it.
+        - Appended data is saved even if another node has removed or replaced the file. It goes to the file that now has
+          this name, because this mount may have been out of date when the file was opened.
         """
         node, buffer = handle.node, handle.buffer
         if node.removed:
@@ -466,10 +475,10 @@ class Handles:
             self._finish_commit(handle, then, result.errno)
 
     def _finish_commit(self, handle: Handle, then: Then, problem: int, shown: bool = False) -> None:
-        """Finish a commit and continue the calls that were waiting for it.
+        """Finish a commit and resume the calls that were waiting for it.
 
-        shown: True if the mirror already shows this change. If so, the program now sees the mirror's content, which
-               includes the changes of other programs. Otherwise, the program still sees its own content.
+        shown: True if the mirror already contains the committed change. The handle then switches to the mirror's
+               content, which includes changes by other programs. If False, the handle keeps its own content.
         """
         handle.committing = False
         buffer = handle.buffer

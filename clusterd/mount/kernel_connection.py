@@ -81,14 +81,15 @@ class KernelConnection:
         looked_up: Callable[[int], bool] = lambda node: False,
         may_poll: Callable[[], bool] = lambda: False,
     ) -> None:
-        """Start reading requests.
+        """Start reading requests from the kernel.
 
-        descriptor: from mounting.mount; closed by `close`.
-        serve:      called with each request. It must send one reply, immediately or later, but none to Forget or
-                    Interrupt. If it raises an exception, the request is answered with EIO.
+        descriptor: the descriptor returned by mounting.mount. `close` closes it.
+        serve:      called with each request. It must send one reply, immediately or later, except to Forget and
+                    Interrupt requests. If it raises an exception, a change is answered with ETIMEDOUT, because its
+                    outcome is unknown, and any other request with EIO.
         ended:      called once when the file system has been unmounted.
-        looked_up:  returns True if a lookup has returned this node and the kernel has not forgotten it.
-        may_poll:   returns True if the event loop expects nothing more urgent than the next request.
+        looked_up:  takes a FUSE node number, and returns True if the kernel has looked it up and not forgotten it.
+        may_poll:   returns True if the event loop has nothing more urgent to do than poll for the next request.
         """
         self._loop = loop
         self._descriptor = descriptor
@@ -112,9 +113,9 @@ class KernelConnection:
         ).start()
 
     def send(self, reply: Reply) -> None:
-        """Answer a request. Does nothing if it has already been answered or its caller is gone.
+        """Send a reply to the kernel. Do nothing if the request has already been answered or its caller is gone.
 
-        Raises OSError and fails the request with EIO if the kernel rejects the reply, which indicates a bug.
+        If the kernel rejects the reply, the request is answered with EIO and OSError is raised. This indicates a bug.
         """
         if not self._open:
             return
@@ -132,17 +133,17 @@ class KernelConnection:
             raise
 
     def notify(self, notification: Notification, done: Callable[[], None] | None = None) -> None:
-        """Send a notification to the kernel.
+        """Send a cache invalidation to the kernel.
 
-        done: called on the event loop once the notification has taken effect, but never after `close`. Only for a
-              notification whose `waits` is True.
+        done: called on the event loop once the notification has taken effect, but never after `close`. Allowed only if
+              `notification.waits` is True.
 
         Some notifications block until this process has delivered the pages that the kernel is reading. A separate
         thread therefore writes these notifications, one after another.
 
-        A notification to forget a name would also wait for programs that are changing the directory. If this process
-        were killed while waiting, all callers would hang until a forced unmount. So names are never invalidated this
-        way (see NAME_VALID in context.py).
+        Cached names are never invalidated; they expire instead (see NAME_VALID in context.py). Invalidating a name
+        would also block while programs are changing the directory. If this process were killed at that moment, all
+        callers would hang until a forced unmount.
         """
         if not self._open:
             return
@@ -153,11 +154,10 @@ class KernelConnection:
             self._notify_now(notification, _FIRST_RETRY)
 
     def _notify_now(self, notification: Notification, pause: float) -> None:
-        """Write a notification that does not block.
+        """Send a non-blocking notification to the kernel. If it is too early, retry after `pause` seconds.
 
-        The kernel has a node only once the program that looked it up has received the answer. Until then, the
-        notification fails, and the stale answer would remain in use for as long as it may be cached. So the
-        notification is repeated after `pause` seconds.
+        The kernel rejects notifications about a node until it has processed the lookup reply for that node. Without a
+        retry, it would keep the outdated attributes from that reply until they expire.
         """
         if not self._open:
             return
@@ -168,7 +168,7 @@ class KernelConnection:
                 self._loop.call_later(pause, self._notify_now, notification, 2 * pause)
 
     def close(self) -> None:
-        """Stop reading requests. Unless the file system has already been unmounted, later calls fail with ENOTCONN."""
+        """Close the connection to the kernel. If the file system is still mounted, access then fails with ENOTCONN."""
         if self._open:
             self._open = False
             self._loop.remove_reader(self._condition.fileno())
@@ -228,7 +228,10 @@ class KernelConnection:
                 self.send(replies.error(HEAD.unpack_from(data)[2], errno.ETIMEDOUT if unknown else errno.EIO))
 
     def _initialize(self, unique: int, offered: Initialize) -> None:
-        """Negotiate the protocol version. A kernel with a newer major version repeats the request with MAJOR."""
+        """Negotiate the FUSE protocol version and features.
+
+        If the kernel has a newer major version, it repeats the request with the version given in the reply.
+        """
         if (offered.major, offered.minor) < (replies.MAJOR, OLDEST):
             self._log.error(f"kernel: FUSE {offered.major}.{offered.minor} is too old: Linux 4.20 or later is required")
             self.send(replies.error(unique, errno.EPROTO))

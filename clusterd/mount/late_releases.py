@@ -24,7 +24,8 @@ _TEMPORARY = (errno.EROFS, errno.ETIMEDOUT, errno.EAGAIN)
 class Lock(NamedTuple):
     """A lock to be released.
 
-    inode: its inode number if it is to be released even after a renewal, else 0.
+    inode: if set, the lock is released even after a renewal, as long as it still has this inode number. If 0, a
+           renewed lock is kept.
     """
 
     path: str
@@ -35,7 +36,8 @@ class Lock(NamedTuple):
 class LateReleases:
     """Tracks the locks that still have to be released.
 
-    change: makes a change. writable: returns True if the tree accepts changes.
+    change:   a function that applies a change to the tree.
+    writable: a function that returns True if the tree accepts changes.
     """
 
     def __init__(self, mirror: Mirror, change: Callable[[Part, Changed], None], writable: Callable[[], bool]) -> None:
@@ -58,7 +60,7 @@ class LateReleases:
         self.send()
 
     def send(self) -> None:
-        """Request the waiting releases if the tree is writable."""
+        """Send a removal request for each queued lock, if the tree is writable."""
         if self._writable():
             waiting, self._waiting = self._waiting, set()
             for lock in sorted(waiting):
@@ -66,7 +68,10 @@ class LateReleases:
                 self._change(part, partial(self.on_result, lock))
 
     def on_result(self, lock: Lock, result: Result) -> None:
-        """Retry a release that failed because the cluster was unavailable or this node had just renewed the lock."""
+        """Handle the result of a lock release, and retry the release if appropriate.
+
+        It is retried if the cluster was unavailable, or if this node had just renewed the lock.
+        """
         if not isinstance(result, Failure):
             return
         now = self.find_own(lock.path)

@@ -53,9 +53,9 @@ def _listing_of(core: Core, path: str) -> Listing:
 
 
 def _read_directory(core: Core, request: Request, body: requests.ReadDirectory) -> None:
-    """Answer with a page of entries.
+    """Answer a ReadDirectory request with one page of entries.
 
-    Offsets 1 and 2 are `.` and `..`, followed by the entries in listing order.
+    `.` and `..` have the offsets 1 and 2. The other entries follow in the order of the directory's Listing.
     """
     listed, here = core.directories.get(body.handle), core.nodes.get(request.node)
     if listed is None or here is None:

@@ -1,7 +1,7 @@
 """Tracks the paths of temporary files that could not be saved (drafts.py), so that later calls report the loss.
 
-The store may have a file at such a path: an incomplete version of the draft, or another node's file. A rename must not
-replace a good file with that one.
+The store may still have a file at such a path: an incomplete version, or another node's file. Renaming that file must
+fail, because it could overwrite a good file.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class LostDrafts:
             self.discard(path)
 
     def report(self, directory: str) -> int:
-        """Return an error number if a draft in this directory was lost since the last call for it, else 0."""
+        """Return an error number if a temporary file in this directory was lost, else 0. Each loss is reported once."""
         new = {at: problem for at, problem in self._paths.items() if problem and at.rpartition("/")[0] == directory}
         self._paths.update(dict.fromkeys(new, 0))
         return errno.ETIMEDOUT if errno.ETIMEDOUT in new.values() else next(iter(new.values()), 0)

@@ -1,9 +1,9 @@
-"""Maintains the mount's copy of the tree, which answers all reads, even while the daemon is unreachable.
+"""Maintains the mirror: the mount's copy of the tree. It serves all reads, even while the daemon is unreachable.
 
-The copy receives the events of server/handlers/tree_stream.py. It changes only when a mark (the event that ends an
-update) arrives, so changes made together appear together. Invariants between calls:
-    files and children match the store's tree at `revision`
-    a file's content remains the same object until the file changes
+The daemon sends each update as a series of events (server/handlers/tree_stream.py), the last of which is called a mark.
+The mirror changes only when the mark arrives, so changes made together appear together. Invariants between calls:
+    the files and directory listings match the store's tree at `revision`
+    a file's content remains the same Python object until the file changes
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ class File:
 
 
 class Mirror:
-    """A copy of the tree.
+    """The mount's local copy of the tree.
 
-    mark:          the latest mark received, or None before the first one.
-    size:          total bytes of all files.
-    drafts:        files that exist only on this node so far (drafts.py). They hide entries with the same paths.
-    draft_changes: increases whenever a draft is created, changed or removed.
+    mark:          the event that ended the latest update from the daemon, or None before the first update.
+    size:          total size of all files in bytes.
+    drafts:        files that so far exist only on this node (drafts.py). They hide entries with the same paths.
+    draft_changes: a counter that increases whenever a draft is created, changed or removed.
     """
 
     def __init__(self) -> None:
@@ -61,15 +61,19 @@ class Mirror:
 
     @property
     def revision(self) -> int:
-        """The tree revision that the mirror shows, or 0 before the first mark."""
+        """The revision of this copy of the tree, or 0 until the first update is complete."""
         return self.mark["revision"] if self.mark is not None else 0
 
     def restart(self) -> None:
-        """Discard the events received since the last mark."""
+        """Discard the events of a partially received update."""
         self._replacing, self._gone, self._rows, self._pieces = False, [], [], []
 
     def feed(self, event: Mapping[str, Any]) -> set[str] | None:
-        """Apply one event. Return the created, changed and removed paths if the event is a mark, else None."""
+        """Process one event of a tree update from the daemon.
+
+        If the event completes the update, return the paths that were created, changed or removed. Otherwise, return
+        None.
+        """
         if "mark" in event:
             changed = self._apply_step()
             self.mark = event["mark"]
@@ -103,7 +107,7 @@ class Mirror:
         return changed
 
     def _remove(self, path: str, changed: set[str]) -> None:
-        """Remove an entry and everything below it."""
+        """Remove an entry recursively, and add the removed paths to `changed`."""
         waiting = [path]
         while waiting:
             here = waiting.pop()

@@ -32,12 +32,13 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def mount(path: Path, name: str, allow_other: bool) -> int:
-    """Mount a file system at `path`. Return the descriptor from which the kernel's requests are read.
+    """Mount a FUSE file system at `path`. Return the descriptor from which the kernel's requests are read.
 
     path:        an empty directory, created if missing.
-    name:        the mount source to display. It must not contain commas.
+    name:        the source to show in the mount table. It must not contain commas.
     allow_other: True to allow access by all users. For an ordinary user, /etc/fuse.conf must permit this.
-    Raises Refused.
+
+    Raises Refused if the mount fails.
     """
     unmount_dead(path)
     target = _kernel_path(path)
@@ -53,7 +54,7 @@ def mount(path: Path, name: str, allow_other: bool) -> int:
 def unmount(path: Path) -> None:
     """Unmount the file system at `path`, even if it is in use. Later operations on open files fail.
 
-    Does nothing if no file system is mounted there. Raises Refused.
+    Does nothing if no file system is mounted there. Raises Refused if unmounting fails.
     """
     target = _kernel_path(path)
     if mounted_type(target) is None:
@@ -65,10 +66,9 @@ def unmount(path: Path) -> None:
 
 
 def unmount_dead(path: Path) -> None:
-    """Make sure that nothing is mounted at `path`.
+    """Unmount any FUSE file system at `path` whose process has exited ("Transport endpoint is not connected").
 
-    A file system whose process has exited ("Transport endpoint is not connected") is unmounted. Raises Refused for any
-    other mount.
+    Raises Refused if any other file system is mounted there.
     """
     target = _kernel_path(path)
     while (there := mounted_type(target)) is not None:
@@ -86,9 +86,10 @@ def responds(path: Path) -> bool:
 
 
 def _is_dead(target: Path) -> bool:
-    """Return True if the process that served this mount has exited. Raises Refused if it does not answer.
+    """Return True if the process that served this mount has exited.
 
-    Uses statfs, because the kernel may answer stat from its cache without asking the process.
+    Uses statfs, because the kernel may answer stat from its cache without asking the process. Raises Refused if the
+    call times out.
     """
     found: list[int] = []
 

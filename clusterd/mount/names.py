@@ -139,7 +139,10 @@ def _rename(core: Core, request: Request, body: requests.Rename) -> None:
     node, over = core.nodes.at_path(path), core.nodes.at_path(to)
 
     def committed(problem: int) -> None:
-        """Rename the entry once its writes, and those of any new file at the target path, have been committed."""
+        """Continue the rename now that the source file's writes have been committed.
+
+        If a new file at the target path is still being committed, wait for that too.
+        """
         if problem:
             core.reply_error(request, problem)
         elif over is not None and over.pending:

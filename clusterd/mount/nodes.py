@@ -1,11 +1,11 @@
-"""Tracks the kernel's nodes: the files and directories that the kernel has looked up and addresses by number.
+"""Tracks FUSE nodes: the files and directories that the kernel has looked up and addresses by number.
 
 While a node is being read through the page cache, its pages, size and attributes all belong to one version of the file.
-If the file changes or is opened for writing during this time, the node is *retired*. It remains unchanged for programs
-that have it open, and the kernel is made to look up the name again, which yields a new node.
+If the file changes or is opened for writing during this time, the node is *retired*. A retired node remains unchanged
+for programs that have it open. The kernel is made to look up the name again, which yields a new node.
 Invariants between calls:
-    at most one node per path is not retired
-    a node exists as long as the kernel has not forgotten it or a program has it open
+    each path has at most one active (not retired) node
+    a node exists as long as the kernel holds a reference to it or a program has it open
 """
 
 from __future__ import annotations
@@ -62,9 +62,9 @@ class Inode:
 
 
 class Nodes:
-    """A table of all nodes.
+    """A table of the FUSE nodes: the files and directories that the kernel addresses by number.
 
-    retired: called with each node that has been retired.
+    retired: a callback that receives each node when it becomes outdated (retired).
     """
 
     def __init__(self, root: File, retired: Callable[[Inode], None]) -> None:
@@ -103,7 +103,7 @@ class Nodes:
         return self._add(file, file.inode, pending=False)
 
     def add_retired(self, file: File) -> Inode:
-        """Create another node for an entry, retired from the start so that no other lookup finds it."""
+        """Create an extra FUSE node for an entry, marked as outdated (retired) so that lookups do not find it."""
         self._last += 1
         node = Inode(self._last, file.path, file, file.inode, retired=True)
         self._by_number[node.number] = node
@@ -124,7 +124,7 @@ class Nodes:
         return node
 
     def retire(self, node: Inode) -> None:
-        """Keep the node only for programs that have it open. Other programs must look up the name again."""
+        """Mark a node as outdated. Programs that have it open keep using it; others must look up the name again."""
         if not node.retired:
             node.retired = True
             self._retired.add(node)
@@ -134,7 +134,10 @@ class Nodes:
             self.drop_if_unused(node)
 
     def update(self, path: str, file: File | None) -> Inode | None:
-        """Apply a change to the entry at `path`. Return the node that shows the new version, or None."""
+        """Update the FUSE node at `path` to the new version `file`, which is None if the entry was removed.
+
+        Return the node if it was updated in place, otherwise None.
+        """
         node = self._by_path.get(path)
         if node is None or node.file is file:
             return None
@@ -153,7 +156,10 @@ class Nodes:
         return node
 
     def find_extended(self, path: str, file: File | None) -> Inode | None:
-        """Return the node of a file that is being read, if `file` only appends data to it, else None."""
+        """Return the FUSE node at `path` if it is being read and `file` merely appends to its content.
+
+        Otherwise, return None.
+        """
         node = self._by_path.get(path)
         if node is None or file is None or not node.readers or node.pending or node.file.inode != file.inode:
             return None
@@ -177,41 +183,54 @@ class Nodes:
             self.move(node, to)
 
     def renumber(self, path: str, before: int, inode: int) -> None:
-        """Replace a saved draft's temporary inode number, `before`, with its inode number in the store."""
+        """Update the FUSE nodes of a temporary file that has been saved to the store.
+
+        before: the file's temporary inode number.
+        inode:  its inode number in the store.
+        """
         for node in (self._by_path.get(path), *self._retired):
             if node is not None and node.file.inode == before:
                 node.file = replace(node.file, inode=inode)
 
     def mark_saved(self, node: Inode, data: bytes) -> None:
-        """Show `data` as the content of a new file that is already in the store but not in the mirror yet."""
+        """Mark a new file as saved, and serve `data` as its content until the tree update arrives from the daemon."""
         node.pending, node.file = False, replace(node.file, data=data)
 
     def move_tree(self, path: str, to: str) -> None:
-        """Change the path of a node and of all nodes below it (see `move`)."""
+        """Change the path of an inode and of all inodes below it (see `move`)."""
         for node in (*self.nodes_below(path), self._by_path.get(path)):
             if node is not None:
                 self.move(node, to + node.path[len(path) :])
 
     def mark_saved_elsewhere(self, node: Inode, file: File) -> None:
-        """Retire the node of a new file that was saved at another path because its directory had been renamed."""
+        """Mark a new file's FUSE node as outdated, because the file was saved at a different path.
+
+        This happens if its directory was renamed before the file was saved.
+        """
         self.retire(node)
         node.path, node.file, node.pending = file.path, file, False
 
     def retire_tree(self, path: str) -> None:
-        """Retire the nodes at and below this path, because the kernel has them at another path."""
+        """Mark the FUSE nodes at and below this path as outdated, because the kernel knows them by another path."""
         for node in (*self.nodes_below(path), self._by_path.get(path)):
             if node is not None:
                 node.gone = True
                 self.retire(node)
 
     def mark_removed(self, node: Inode) -> None:
-        """Mark all nodes of a file that a program on this host has deleted or overwritten by a rename."""
+        """Mark all FUSE nodes of a file as removed.
+
+        Called when a program on this host has deleted the file or renamed another file over it.
+        """
         for one in (node, *self._retired):
             if one is node or (one.file.inode == node.file.inode and not node.pending):
                 one.gone = one.removed = True
 
     def move_retired(self, path: str, to: str) -> None:
-        """Change the path of retired nodes after a rename, so that they do not lead to a new entry at `path`."""
+        """Update the paths of outdated (retired) nodes after a rename.
+
+        Otherwise, they would later be mistaken for a new entry that is created at the old path.
+        """
         for node in self._retired:
             if node.path == path or node.path.startswith(f"{path}/"):
                 node.path = to + node.path[len(path) :]

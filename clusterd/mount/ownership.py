@@ -20,11 +20,11 @@ _SECTOR = 512
 
 
 class Ownership:
-    """Computes file attributes.
+    """Computes the attributes of files, including their owner, group and mode.
 
     owner:     user id of root, or of the user who mounted the file system.
-    group:     id of the group that may read all files that are not private, including keys. By default, it is the
-               daemon's configured group, or root's if there is none, and cannot read keys.
+    group:     id of the group that may read all non-private files. It defaults to the daemon's configured group, or
+               root's group if there is none. If it is passed explicitly, it may also read the web servers' keys.
     node_name: name of this node.
     """
 
@@ -36,7 +36,10 @@ class Ownership:
         self._fixed_group = group is not None
 
     def update(self, mark: Mapping[str, Any] | None, writable: bool) -> bool:
-        """Update the node name, group and writability. Return True if the kernel's cached attributes may be wrong."""
+        """Update the node name, group and writability.
+
+        Return True if any of them changed, which makes the kernel's cached attributes outdated.
+        """
         before = self.node_name, self.group, self.writable
         self.writable = writable
         if mark is not None:
@@ -46,7 +49,10 @@ class Ownership:
         return (self.node_name, self.group, self.writable) != before
 
     def link_target(self, link: str) -> bytes:
-        """Return a symbolic link's target. Sanitize the node name, because root must not be led out of the tree."""
+        """Return the target of a symbolic link in the root directory.
+
+        The target contains this node's name, which is sanitized so that the link cannot point outside the tree.
+        """
         return LINKS[link].format(self.node_name.replace("/", "_").replace("..", "__")).encode()
 
     def file_attributes(self, node: Inode, file: File, size: int, mtime: int) -> Attributes:

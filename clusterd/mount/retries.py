@@ -1,8 +1,9 @@
 """Tracks threads that have received ESTALE because a name now refers to another file.
 
-The kernel then looks up the name again and repeats the call, but only once. A second ESTALE would reach the program,
-which cannot handle it. So the second answer must be the current entry, or ENOENT if there is none. The kernel does not
-report where one call ends and the next begins, so this is inferred from the requests.
+After ESTALE, the kernel looks up the name again and repeats the system call, but only once. A second ESTALE would reach
+the program, which cannot handle it. So the repeated call must get the current entry, or ENOENT if there is none.
+
+The kernel does not report where one system call ends and the next begins. This module infers that from the requests.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ _MAX_THREADS = 1000
 
 @dataclass(slots=True)
 class _Retry:
-    """A call repeated after ESTALE.
+    """A system call that the kernel is repeating after ESTALE.
 
     path:          the path to be looked up again, or "" if unknown.
     looked_up:     True once this path has been looked up.
-    requests_left: number of requests, other than lookups, that may still belong to the same call. None before its first
-                   request.
+    requests_left: how many more requests may belong to this call, not counting lookups. None until the repeated call
+                   has sent its first request.
     ended:         True if the next request belongs to another call.
     """
 
@@ -30,9 +31,10 @@ class _Retry:
     ended: bool = False
 
     def may_continue(self, path: str) -> bool:
-        """Return True if a request about this path may belong to the same call.
+        """Return True if a request for `path` may be part of the system call that is being retried.
 
-        A call walks through the directories above its path once, and then stays at or below that path.
+        A system call looks up each parent directory of its target once. After that, it accesses only the target and
+        paths below it.
         """
         if not self.path or path == self.path or path.startswith(f"{self.path}/"):
             return True
@@ -40,19 +42,20 @@ class _Retry:
 
 
 class Retries:
-    """Tracks the retries of all calling threads."""
+    """Tracks, for each thread, the system call that the kernel is repeating after ESTALE."""
 
     def __init__(self) -> None:
         self._retries: dict[int, _Retry] = {}
 
     def __contains__(self, thread: int) -> bool:
-        """Return True if `on_request` must be called with this thread's next request."""
+        """Return True if this thread is retrying a system call. Its requests must then be passed to `on_request`."""
         return thread in self._retries
 
     def on_request(self, thread: int, path: str, looking_up: bool, querying: bool) -> None:
-        """Track a request from this thread before it is answered.
+        """Update the state of this thread's retry with its next request. Call this before answering the request.
 
-        querying: True if the request neither opens nor changes anything, so the same call may send more requests.
+        querying: True if the request neither opens nor changes anything. More requests may then follow in the same
+                  system call.
         """
         retry = self._retries.get(thread)
         if retry is None:
@@ -67,7 +70,10 @@ class Retries:
             retry.ended = not querying
 
     def start(self, thread: int, path: str = "") -> bool:
-        """Return True if the thread may receive ESTALE for this path. If so, the caller must send ESTALE."""
+        """Start tracking a retry. Return True if the caller must now reply with ESTALE.
+
+        Return False if the thread is already retrying, because a second ESTALE would reach the program.
+        """
         retry = self._retries.get(thread)
         if retry is not None and retry.requests_left is not None:
             retry.ended = True  # the same request may call this again

@@ -1,7 +1,7 @@
 """Provides the additional entries of the root directory: links to this node's own directories, and the special files.
 
 These entries hide tree entries with the same names. The daemon generates the text of a special file on each access.
-While the daemon is unreachable, the last known text is shown. It is marked as stale if its format allows that.
+While the daemon is unreachable, the last known text is shown, and is marked as stale if the file's format allows it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _ALL = (*LINKS, *SPECIAL_FILES)
 
 
 class RootDirectory:
-    """Provides the links, and the special files with their most recently received texts."""
+    """Provides the root directory's symbolic links and special files, and caches each special file's latest text."""
 
     def __init__(self, ownership: Ownership) -> None:
         self._ownership = ownership

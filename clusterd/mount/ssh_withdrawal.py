@@ -1,4 +1,7 @@
-"""Removes SSH keys from root's local copies once they have been deleted from the tree (clusterd/host/ssh_copies.py)."""
+"""Propagates deletions of SSH keys from the tree to root's local copies of the key files.
+
+See clusterd/host/ssh_copies.py for these copies.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,10 @@ SETTLE = 2.0
 
 
 async def follow(socket: str, log: Log) -> None:
-    """Remove SSH keys from root's copies when the tree loses them, until cancelled. socket: the daemon's socket."""
+    """Watch the tree until cancelled. When an SSH key is deleted there, remove it from root's local copies too.
+
+    socket: the path of the daemon's socket.
+    """
     problem = ""
     while True:
         try:

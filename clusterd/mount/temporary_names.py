@@ -1,8 +1,8 @@
-"""Recognizes the files that programs create only to rename them over another file.
+"""Recognizes temporary files, which programs create only to rename them over another file.
 
-Such a file may exist only on this node for a moment (drafts.py), so its O_EXCL is not checked across the cluster. That
-is harmless only if the program has chosen a unique name. The usual names of lock files, such as `NAME.lock`, `NAME.new`
-or `NAME.tmp`, never count as temporary. However, a fixed name such as `.job.onHold` can be mistaken for a random one
+At first, such a file exists only on this node (drafts.py), so O_EXCL is not enforced across the cluster. That is safe
+only if the program has chosen a unique name. The usual names of lock files, such as `NAME.lock`, `NAME.new` or
+`NAME.tmp`, never count as temporary. However, a fixed name such as `.job.onHold` can be mistaken for a random one
 (docs/reference/mounted-tree.md, "Temporary files"). A temporary file that is not recognized is merely slower to write.
 """
 
@@ -28,9 +28,11 @@ _MKSTEMP_MODE = 0o600
 
 
 def is_temporary(name: str, flags: int, mode: int, process: Callable[[], int]) -> bool:
-    """Return True if open(2) creates a file whose name contains the caller's process id, or comes from mkstemp(3).
+    """Return True if the arguments of open(2) indicate a temporary file.
 
-    process: returns the caller's process id.
+    The name must contain the caller's process id, or look as if mkstemp(3) had generated it.
+
+    process: a function that returns the caller's process id.
     """
     access = flags & os.O_ACCMODE
     if not flags & os.O_EXCL or flags & os.O_DSYNC or access == os.O_RDONLY or _LOCK.search(name):

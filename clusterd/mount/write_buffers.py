@@ -1,8 +1,8 @@
 """Collects the uncommitted writes of an open file as edits to the content at the time of opening.
 
-Each open file has its own buffer, so programs never see each other's uncommitted writes. close or fsync turns the
-buffer into a single store operation. For a new or truncated file, this operation writes the whole content. Otherwise it
-appends data, or applies the written ranges to the content at the time of the commit.
+Each open file has its own buffer, so programs never see each other's uncommitted writes. On close(2) or fsync(2), the
+buffer becomes a single store operation. For a new or truncated file, this operation writes the whole content. For other
+files, it appends data or applies the written ranges to the file's latest content.
 """
 
 from __future__ import annotations
@@ -20,14 +20,17 @@ Part = Mapping[str, Any]
 class WriteBuffer:
     """A buffer for the writes of one open file.
 
-    content: the file as this program sees it.
-    mtime:   nanoseconds since 1970, as set by the program, or None for the time of the commit.
+    content: the file's content as the writing program sees it.
+    mtime:   the modification time set by the program, in nanoseconds since 1970. If None, the commit time is used.
     """
 
     __slots__ = ("_appended", "_ranges", "_replaces_all", "_truncated_to", "append", "content", "mtime")
 
     def __init__(self, content: bytes, *, new: bool, append: bool) -> None:
-        """Start from `content`. new: True if the mirror lacks the file, so the first commit writes all of it."""
+        """Create a buffer that starts with `content`.
+
+        new: True if the file is not in the tree yet, so the first commit writes the whole content.
+        """
         self.content: bytes | bytearray = content  # copied on the first write
         self.append = append
         self.mtime: int | None = None
@@ -53,7 +56,7 @@ class WriteBuffer:
 
     @property
     def is_self_contained(self) -> bool:
-        """True if the commit does not depend on the current content."""
+        """True if the buffered writes replace the file or only append to it, and so do not depend on its content."""
         return self._replaces_all or self._only_appended
 
     @property
@@ -117,12 +120,12 @@ class WriteBuffer:
         ranges[first:last] = [(start, end)]
 
     def build_part(self, path: str, now: bytes, revision: int, limit: int, appending: bool) -> Part:
-        """Return the single change that commits the whole buffer.
+        """Return the single store operation that commits the whole buffer.
 
-        now, revision: the current content and its revision. A change based on this content fails if the revision
-                       differs.
-        limit:         maximum bytes of data in a change that does not write the whole file.
-        appending:     True if the store supports appending (level 2 and up).
+        now:       the file's current content.
+        revision:  the revision of `now`. An operation computed from `now` fails if the file has changed since.
+        limit:     maximum bytes of data in a partial write. Larger changes rewrite the whole file.
+        appending: True if the store supports appending (feature level 2 and up).
         """
         time = {} if self.mtime is None else {"mtime": min(max(self.mtime, 1), MAX_TIME)}
         if self._replaces_all:
@@ -140,7 +143,7 @@ class WriteBuffer:
         return {"op": "put", "path": path, "data": merged, "revision": revision, **time}
 
     def merged(self, now: bytes) -> bytes:
-        """Return `now`, the current content, with the buffered writes applied."""
+        """Apply the buffered writes to the file's current content (`now`), and return the result."""
         if self._replaces_all:
             return bytes(self.content)
         made = bytearray(now if self._truncated_to is None else now[: self._truncated_to])
@@ -154,7 +157,7 @@ class WriteBuffer:
         return bytes(made)
 
     def mark_committed(self) -> None:
-        """Clear all writes included in the last `build_part` or `merged`. The program may continue writing."""
+        """Forget the writes that were committed through `build_part` or `merged`. The buffer remains usable."""
         self.mtime = None
         self._replaces_all, self._truncated_to = False, None
         self._ranges, self._appended = [], bytearray()

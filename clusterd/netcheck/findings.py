@@ -28,7 +28,7 @@ Level = Literal["good", "usable", "bad"]
 
 
 class LinkProblem(Problem):
-    """A problem of the network. Its text and its fix are whole sentences.
+    """A network problem. Its `text` and `fix` are complete sentences.
 
     link:    number of the affected link; None if the problem concerns several links.
     nodes:   names of the other nodes that are affected.
@@ -43,7 +43,10 @@ class LinkProblem(Problem):
 def judge_network(
     rows: Sequence[ProbeRow], nodes: int | None, own: Mapping[int, str], held: list[InterfaceAddress]
 ) -> list[LinkProblem]:
-    """Return the problems of each link, followed by those of several links. Nodes that are alike share a problem.
+    """Evaluate network measurements and return the problems found.
+
+    The problems of individual links come first, then those that involve several links. A problem that affects several
+    nodes in the same way is listed once.
 
     nodes: number of nodes that the cluster has or will have; None if unknown.
     own:   this host's address on each link.
@@ -60,7 +63,10 @@ def group_by_link(rows: Sequence[ProbeRow]) -> dict[int, list[ProbeRow]]:
 
 
 def describe_good_link(rows: list[ProbeRow]) -> str:
-    """Describe a link that has no problem. rows: its paths."""
+    """Return a one-line description of a link that has no problems.
+
+    rows: the measurements of the link's paths.
+    """
     slowest = format_milliseconds(max(row["latency_s"] or 0.0 for row in rows))
     return f"Link {rows[0]['link']} is good: latency {slowest}, no packet loss"
 
@@ -68,9 +74,10 @@ def describe_good_link(rows: list[ProbeRow]) -> str:
 def _problem(
     severity: Severity, link: int | None, rows: list[ProbeRow], message: str, fix: str = "", command: str = ""
 ) -> LinkProblem:
-    """Return a problem of the paths in `rows`, which all belong to `link`.
+    """Build a LinkProblem for the paths in `rows`, which all belong to `link`.
 
-    message: the end of a sentence that starts with `Link 0 to hp2`; the whole sentence if `link` is None.
+    message: the description. It is appended to a prefix such as `Link 0 to hp2`, unless `link` is None. In that case,
+             it must be a complete sentence.
     """
     names = [row["name"] for row in rows]
     text = message if link is None else f"Link {link} to {list_hosts(names)} {message}"
@@ -180,7 +187,7 @@ def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkP
 
 
 def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
-    """Report paths that deliver single packets, but lose packets that are sent in one batch, as cluster data is."""
+    """Report paths that deliver single packets but lose batches of packets. Cluster data is sent in batches."""
     there = [row for row in rows if row.get("trains_there") is False]
     back = [row for row in rows if row.get("trains_back") is False]
     both = [row for row in there if row in back]
@@ -228,5 +235,5 @@ def port_of(address: str) -> str:
 
 
 def list_hosts(names: Sequence[str]) -> str:
-    """Join host names for a problem, which has room for more of them than a line of the status."""
+    """Join host names for use in a problem description. Up to six are listed; status lines show fewer."""
     return join_names(names, limit=6, shown=5)

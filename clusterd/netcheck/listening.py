@@ -1,4 +1,4 @@
-"""Answers the members' network measurements on a joining host, on the ports that the cluster will use."""
+"""Lets a joining host answer network probes from the cluster's members, on the ports that the cluster will use."""
 
 from __future__ import annotations
 

@@ -1,10 +1,13 @@
-"""Encodes the messages that members exchange, over their encrypted sessions, to arrange network measurements.
+"""Encodes the messages with which members arrange a network measurement over their encrypted sessions.
 
-    LISTEN(secret, seconds) -> HEARD(the same secret, requests received on each link so far)
+- ListenRequest (LISTEN) asks a node to answer probes that are signed with a given secret, for a number of seconds.
+- ProbeCounts (HEARD) is the reply. It repeats the secret, and reports how many probes have arrived on each link so far.
 
-The sender repeats LISTEN until it receives a reply. If a path did not work, it sends LISTEN once more at the end,
-because only the other end can determine in which direction the packets were lost. Messages may be lost, and older
-versions ignore them. The first byte distinguishes them from the messages of clusterd/reconfig/catchup.py.
+The measuring node repeats its request until it receives a reply. If a path did not work, it sends the request once more
+at the end. Only the other node's counts can show in which direction the packets were lost.
+
+Messages may be lost, and older versions ignore them. Their first byte distinguishes them from the messages of
+clusterd/reconfig/catchup.py.
 """
 
 from __future__ import annotations
@@ -36,9 +39,9 @@ class ListenRequest:
 
 @dataclass(frozen=True, slots=True)
 class ProbeCounts:
-    """Reports how many measurement requests have been received so far.
+    """The reply to a ListenRequest. It reports how many probes have been received so far.
 
-    counts: number of small requests received on each link.
+    counts: number of small probe packets received on each link.
     """
 
     secret: bytes
@@ -52,7 +55,7 @@ class ProbeCounts:
 
 
 def decode(payload: bytes) -> ListenRequest | ProbeCounts:
-    """Decode a message. Raises WireError."""
+    """Decode a ListenRequest or ProbeCounts message. Raises WireError if it is malformed."""
     reader = Reader(payload)
     if reader.u8() != FIRST_BYTE:
         raise WireError("not a network measurement message")

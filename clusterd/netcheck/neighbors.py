@@ -1,4 +1,4 @@
-"""Finds other devices on this host's networks, and measures the latency to them before clusterd runs anywhere."""
+"""Finds other devices on this host's networks, and measures the latency to them. They need not run clusterd."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ class NetworkQuality(NamedTuple):
     """The measured quality of the network at an interface.
 
     neighbors: number of devices that have answered.
-    latency_s: median of their latencies, in seconds; None if nobody has answered.
-    loss:      share of their replies that were lost, from 0 to 1.
+    latency_s: median of their latencies, in seconds; None if no device has answered.
+    loss:      fraction of their replies that were lost, from 0 to 1.
     """
 
     neighbors: int = 0
@@ -39,7 +39,10 @@ class NetworkQuality(NamedTuple):
 
 
 def measure_networks(interfaces: Iterable[str], port: int) -> dict[str, NetworkQuality]:
-    """Measure the networks at these interfaces, all at the same time. port: see `measure_host`."""
+    """Measure the networks of these interfaces concurrently.
+
+    port: the TCP port to connect to on each neighbor (see `measure_host`).
+    """
     names, turns = list(interfaces), itertools.count()
     families = _ipv4_neighbors(), _ipv6_neighbors(names)
 
@@ -66,9 +69,9 @@ def _summarize(hosts: list[HostLatency]) -> NetworkQuality:
 
 
 def _ipv6_neighbors(interfaces: list[str]) -> dict[str, list[str]]:
-    """Return for each interface the hosts that answer a ping to all IPv6 nodes. This requires root.
+    """Return, for each interface, the hosts that answer a ping to the IPv6 all-nodes address. This requires root.
 
-    It finds Linux hosts even on a new network, where they have no address yet and the ARP table is empty.
+    The ping finds Linux hosts even on a new network, where no addresses are configured and the ARP table is empty.
     """
     found: dict[str, list[str]] = {}
     with contextlib.suppress(OSError), socket.socket(socket.AF_INET6, socket.SOCK_RAW, socket.IPPROTO_ICMPV6) as icmp:
@@ -85,7 +88,7 @@ def _ipv6_neighbors(interfaces: list[str]) -> dict[str, list[str]]:
 
 
 def _ipv4_neighbors() -> dict[str, list[str]]:
-    """Return for each interface its gateways, followed by the hosts with which this one has communicated."""
+    """Return the IPv4 neighbors of each interface: first its gateways, then the addresses in its ARP table."""
     found: dict[str, list[str]] = {}
     with contextlib.suppress(OSError):
         for line in Path("/proc/net/route").read_text().splitlines()[1:]:

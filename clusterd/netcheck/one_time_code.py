@@ -22,9 +22,10 @@ def format_code(code: str) -> str:
 
 
 def parse_code(text: str) -> str:
-    """Return a typed code in canonical form. Raises ValueError with a message that does not reveal the code.
+    """Convert a one-time code that a user has entered to its canonical form.
 
-    Lower case, missing dashes, and I, L and O in place of similar digits are accepted.
+    Lowercase letters and missing dashes are accepted. I and L are read as 1, and O as 0. Raises ValueError if the code
+    is malformed; the error message does not reveal the code.
     """
     plain = "".join(text.upper().split()).replace("-", "").translate(_ALIKE)
     if len(plain) != _LENGTH or not set(plain) <= set(_SIGNS):

@@ -6,7 +6,7 @@ from transport.ids import FIRST_PORT, MAX_LINKS
 
 
 def parse_links(text: str) -> dict[int, int]:
-    """Parse link numbers such as `0,1` or `0-7`. Return each link's default port. Raises ValueError."""
+    """Parse link numbers such as `0,1` or `0-7`, and return each link's default port. Raises ValueError if invalid."""
     found = _numbers(text, 0, MAX_LINKS - 1, "expected links from 0 to 7, such as 0,1")
     return {link: FIRST_PORT + link for link in found}
 

@@ -1,9 +1,10 @@
 """Measures networks. A daemon uses its cluster's sockets; other programs open their own.
 
-    probe(ways, secret, seconds)    measure paths to hosts that answer requests signed with this secret
-    listen(secret, seconds)         answer requests signed with this secret, and return their senders
+The two hosts of a measurement share a secret, with which the requests are signed. `Probing.probe` sends the requests
+and measures the paths. On the other host, `Probing.listen` answers the requests and returns their senders.
 
-transport/probe/ contains the core. This module adds the timer, the sockets and the waiting callers.
+The I/O-free core is in transport/probe/. This module connects it to a timer and sockets, and lets callers await the
+results.
 """
 
 from __future__ import annotations
@@ -34,10 +35,10 @@ _CHECK_INTERVAL = 0.1  # seconds between checks for the end of a measurement
 
 
 class Probing:
-    """Measures paths, and answers the measurements of other hosts.
+    """Measures network paths to other hosts, and answers their probes.
 
     send: sends datagrams on a link's socket; several datagrams go out as one batch (see UdpSockets.send_probes).
-    busy: called with True when measurement datagrams are expected, and with False once they are not.
+    busy: called with True while probe datagrams are expected, and with False otherwise.
     """
 
     def __init__(
@@ -67,10 +68,12 @@ class Probing:
         return list(await asyncio.gather(*(self._one(way, secret, seconds) for way in ways)))
 
     async def listen(self, secret: bytes, seconds: float, once: bool = False) -> list[RequestRun]:
-        """Answer requests signed with this secret, and return their senders after `seconds`.
+        """Answer probes signed with this secret for `seconds` seconds, then return their senders.
 
-        once: stop when the first measurement has ended.
-        Raises QueueFull, and Refused if the node is leaving. May be cancelled.
+        once: True to stop as soon as the first measurement has ended.
+
+        Raises QueueFull if too many network checks are in progress. Raises Refused if the node is leaving the cluster.
+        May be cancelled.
         """
         listener = self.start_listening(secret, seconds)
         try:
@@ -87,9 +90,9 @@ class Probing:
         return list(listener.runs.values())
 
     def start_listening(self, secret: bytes, seconds: float) -> Listener:
-        """Start answering requests signed with this secret, and return immediately.
+        """Start answering probes signed with this secret, and return a Listener immediately.
 
-        The returned listener's `runs` contain the senders. Raises QueueFull.
+        The senders are collected in `Listener.runs`. Raises QueueFull if too many network checks are in progress.
         """
         listener = self._service.start_listener(secret, clock() + seconds)
         self._pump()
@@ -98,7 +101,7 @@ class Probing:
     # -- events of the sockets -------------------------------------------------------------------------------
 
     def receive_datagram(self, link: LinkId, source: Address, data: bytes, now: float) -> bool:
-        """Process a datagram that begins with FIRST_BYTE. Return False if it belongs to no measurement."""
+        """Process a probe datagram, which begins with FIRST_BYTE. Return False if it matches no active measurement."""
         ours = self._service.receive(link, source, data, now)
         if ours:
             self._pump()
@@ -145,7 +148,7 @@ class Probing:
 
 
 def encode_result(way: ProbePath, local: Address | None, measured: PathMeasurement) -> ProbeRow:
-    """Return a measurement in the format of the public interface.
+    """Convert a path's measurement to a ProbeRow, the format used in the public API.
 
     local: this host's address on the measured path.
     """

@@ -25,11 +25,11 @@ class SharedNetwork:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """Node name -> its address, for the nodes that have exactly one."""
+        """A map from node name to IP address, for the nodes that have exactly one address in this network."""
         return {name: found[0].ip for name, found in self.nodes.items() if len(found) == 1}
 
     def slowest(self, speeds: Mapping[str, Mapping[str, int]]) -> int | None:
-        """Return the speed of the slowest interface in Mbit/s, or None if one is unknown.
+        """Return the speed of the slowest interface in Mbit/s, or None if any interface's speed is unknown.
 
         speeds: node name -> interface -> its speed.
         """
@@ -48,7 +48,9 @@ class SharedNetwork:
 
 
 def find_networks(published: Mapping[str, Iterable[InterfaceAddress]]) -> list[SharedNetwork]:
-    """Return the networks of the nodes. Those that can be used as a link come first, then those that most nodes have.
+    """Return all IP networks in which the nodes have addresses.
+
+    Networks that can be used as a cluster link come first. Apart from that, networks with more nodes come first.
 
     published: node name -> its addresses, for all nodes of the cluster.
     """

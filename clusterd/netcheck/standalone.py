@@ -55,11 +55,12 @@ async def listen(
     once: bool = True,
     senders: Iterable[tuple[LinkId, str]] = (),
 ) -> list[ProbeHeard]:
-    """Answer requests signed with this secret on these ports, on all addresses, and return their senders.
+    """Answer probes signed with this secret, and return their senders. Listens on `ports` on all local addresses.
 
     ready:   called when the ports are open.
-    once:    stop when the first measurement has ended.
-    senders: link and IP address of hosts that will send requests, if known.
+    once:    True to stop as soon as the first measurement has ended.
+    senders: link and IP address of each host that will send probes, if known.
+
     Raises Failed if a port is in use.
     """
     places: list[tuple[LinkId, Address]] = []
@@ -105,11 +106,11 @@ def _has_family(ip: str) -> bool:
 
 @contextmanager
 def _sockets(addresses: dict[LinkId, Address], expected: Iterable[tuple[LinkId, Address]] = ()) -> Iterator[Probing]:
-    """Yield a Probing with a socket for each address. Raises Failed if a socket cannot be bound.
+    """Yield a Probing object with one socket for each address. Raises Failed if a socket cannot be bound.
 
-    addresses: number of the socket -> local address.
-    expected:  number of the socket and remote address of the requests to come. Each address is sent a datagram
-               first, so that this host's stateful firewall treats the requests as replies.
+    addresses: socket number -> local address.
+    expected:  (socket number, remote address) for each host that will send requests. Each host is sent a datagram
+               first, so that the local stateful firewall treats its requests as replies.
     """
     for address in addresses.values():
         try:

@@ -22,21 +22,28 @@ _RTT_AT = 68  # offset of tcpi_rtt in struct tcp_info, in microseconds
 
 
 class HostLatency(NamedTuple):
-    """The measured path to another host. latency_s: median in seconds, None without any answer. loss: from 0 to 1."""
+    """The measured latency and packet loss to another host.
+
+    latency_s: the median round-trip time in seconds, or None if the host never answered.
+    loss:      the fraction of attempts that got no answer, from 0 to 1.
+    """
 
     latency_s: float | None
     loss: float
 
 
 async def measure_host(ip: str, port: int, attempts: int = ATTEMPTS) -> HostLatency:
-    """Measure the path to a host. port: a port that its firewall does not block."""
+    """Measure the latency and packet loss to a host with TCP handshakes.
+
+    port: any TCP port that the host's firewall does not block.
+    """
     found = await asyncio.gather(*(_connect(ip, port, number * INTERVAL) for number in range(attempts)))
     times = sorted(one for one in found if one is not None)
     return HostLatency(times[len(times) // 2] if times else None, 1 - len(times) / attempts)
 
 
 async def _connect(ip: str, port: int, delay: float) -> float | None:
-    """Return the round-trip time of the first packets of a connection, or None if they were lost."""
+    """Return the round-trip time of a TCP handshake, or None if the host does not answer."""
     await asyncio.sleep(delay)
     ip, _, scope = ip.partition("%")  # a link-local address ends with the index of its interface
     family, target = (socket.AF_INET6, (ip, port, 0, int(scope or 0))) if ":" in ip else (socket.AF_INET, (ip, port))

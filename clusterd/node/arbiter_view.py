@@ -18,10 +18,11 @@ KEY = "clusterd/arbiter"
 
 @dataclass(frozen=True, slots=True)
 class ArbiterView:
-    """A member's knowledge of an arbiter that votes for its ring.
+    """One member's view of the arbiter that votes for its ring.
 
-    unbroken: see QuorumDevice (cfs/replication/witness.py).
-    answer:   the last answer of a witness; None if the arbiter keeps no record.
+    unbroken: True if the arbiter cannot have voted for another ring since this member was last in a majority (see
+              QuorumDevice in cfs/replication/witness.py).
+    answer:   the arbiter's last explanation of its vote; None if the arbiter keeps no record.
     """
 
     ring: RingId
@@ -36,7 +37,7 @@ class ArbiterView:
 
 
 def decode_view(data: bytes) -> ArbiterView | None:
-    """Return the view in a status value, or None if it is invalid."""
+    """Decode an ArbiterView that a member has published as a status value. Return None if it is malformed."""
     reader = Reader(data)
     try:
         return ArbiterView(read_ring(reader), read_flag(reader), read_answer(reader) if read_flag(reader) else None)

@@ -35,7 +35,7 @@ LOCAL_MODE_REASON = "local mode: the network is not used"
 class SavedNode:
     """The contents of a node's state files, as read at startup.
 
-    ring_seq: ring numbers up to this one are reserved; 0 if there is no file.
+    ring_seq: the highest ring number that has been reserved on disk; 0 if the file for it does not exist.
     """
 
     ring_seq: int = 0

@@ -25,7 +25,11 @@ class Outbox:
         """Messages that the ring had no room for, with their `safe` flags and tails."""
 
     def send(self, channel: int, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> None:
-        """Queue a message, and submit it if the ring has room. See `Multicast` for `safe` and `tail`."""
+        """Queue a message for multicast, and submit it to the ring right away if there is room.
+
+        safe: True if the message must not be delivered until every member has received it.
+        tail: the rest of the message, after `payload` (see `Multicast`).
+        """
         if channel == GROUPS and len(tail) > CHUNK_MAX:  # no other service accepts a delivery with a tail
             self.waiting.append((bytes((channel,)) + payload, safe, tail))
         else:

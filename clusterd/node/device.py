@@ -1,7 +1,8 @@
 """Connects the quorum device to the rest of the node.
 
-The client (quorum/device/client.py) needs the ring, the verdict and the members' stores. Its votes go to votequorum and
-to the store. Without an arbiter in the configuration, there is no client.
+The arbiter's client (quorum/device/client.py) receives the ring membership, the quorum verdict and the state of the
+members' stores. The arbiter's votes are passed on to votequorum and to the store. If no arbiter is configured, no
+client is created.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ class NodeDevice(Service):
         self.client.set_config(config.config_version, list(config.transport.nodes), now)
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
-        """Handle a new ring. The arbiter must vote for it again."""
+        """Report a new ring to the arbiter. A vote for the previous ring does not carry over."""
         self._change, self._store_vote = change, None
         if self.client is not None:
             self.client.set_membership(change.ring_id, change.members, None, now)
@@ -100,8 +101,9 @@ class NodeDevice(Service):
     def on_removal(self, now: float) -> None:
         """Disconnect from the arbiter, because this node has been removed from the cluster.
 
-        The node stays disconnected until it is listed again, or belongs to a majority that ignores its removal. This is
-        necessary because corosync-qnetd grants no new votes while its clients have different nodelists.
+        Staying connected would block the other nodes: corosync-qnetd grants no new votes while its clients have
+        different nodelists. This node reconnects once it is back in the nodelist, or once it belongs to a quorate
+        partition despite its removal.
         """
         self.removed_since = None if self._votequorum.quorate(now) else self.removed_since or now
         self._update_connection(now)
@@ -113,7 +115,7 @@ class NodeDevice(Service):
             self._votequorum.set_device(registered=True, alive=False, cast=False, name=NAME, ring_id=NO_RING, now=now)
 
     def close(self, now: float) -> None:
-        """End the connection, because this node is leaving or no longer has an arbiter."""
+        """Close the connection to the arbiter, because this node is leaving or no longer has an arbiter."""
         if self.client is not None:
             self.client.close(now)
             self.advance(now)
@@ -121,15 +123,15 @@ class NodeDevice(Service):
             self._context.node_status.update_value(arbiter_view.KEY, b"", now)
 
     def confirm_recovery(self, claim: RecoveryClaim, now: float) -> None:
-        """Ask the arbiter to record an operator's recovery.
+        """Ask the arbiter to record an operator's recovery. Do nothing if no arbiter is configured.
 
-        Raises Refused if this node is not connected to an arbiter that keeps records.
+        Raises Refused if the arbiter is not connected or keeps no records.
         """
         if self.client is not None:
             self.client.confirm(claim, now)
 
     def has_recorded(self, claim: RecoveryClaim) -> bool:
-        """Return True if the recovery is on the arbiter's disk."""
+        """Return True if the arbiter has stored this recovery request on its disk."""
         answer = None if self.client is None else self.client.vote.answer
         return answer is not None and answer.record == claim.record
 
@@ -143,7 +145,7 @@ class NodeDevice(Service):
             self.client.handle_timeout(now)
 
     def advance(self, now: float) -> bool:
-        """Pass on the client's events in order. Return True if there were any."""
+        """Process the pending events of the arbiter's client in order. Return True if there were any."""
         client = self.client
         if client is None:
             return False
@@ -180,7 +182,10 @@ class NodeDevice(Service):
             self._context.log.warning(f"device: the arbiter's vote does not count: {error}")
 
     def _inform_store(self, vote: VoteChanged, now: float) -> bool:
-        """Pass the arbiter's vote to the store, even if another member received it. Return True if it has changed."""
+        """Pass the arbiter's vote to the store, and return True if the vote has changed.
+
+        The vote counts regardless of which member received it from the arbiter.
+        """
         voter = self._votequorum.device_voter
         kind = DeviceVote.NONE
         if voter:
@@ -192,7 +197,10 @@ class NodeDevice(Service):
         return True
 
     def _publish_view(self, vote: VoteChanged, now: float) -> None:
-        """Publish this node's ArbiterView if the arbiter votes for this ring. Readers ignore views of older rings."""
+        """Publish this node's ArbiterView to the other members, provided that the arbiter votes for this ring.
+
+        An old view need not be withdrawn, because the members ignore views that belong to earlier rings.
+        """
         known = vote, self._replica.unbroken
         if known == self._published:
             return

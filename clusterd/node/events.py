@@ -22,15 +22,15 @@ from transport.security.key_exchange import RemovalNotice
 
 @dataclass(frozen=True, slots=True)
 class GroupRoom:
-    """Reports that local group members may send again. They had to pause because `Node.group_room` returned 0."""
+    """Reports that local processes may send to their process groups again, after `Node.group_room` returned 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseUpdate:
-    """The state of a lease request.
+    """An event that reports the state of a process's request for a lease.
 
-    number:  the number given to `Node.request_lease`.
-    before:  the number of requests ahead; 0 if the process holds the lease; None if the request has ended.
+    number:  the request number that was passed to `Node.request_lease`.
+    before:  how many requests are ahead in the queue. 0 if the process holds the lease; None if the request has ended.
     token:   the fencing token if the process holds the lease; otherwise 0.
     lost:    why the lease was lost; "" if it was not.
     refused: why the request was refused; None if it was not.

@@ -1,13 +1,13 @@
-"""Takes a node out of the ring while its disk keeps the other members from writing, and brings it back.
+"""Takes a node out of the ring while its failed disk prevents the other members from writing, and brings it back later.
 
 In a two-node cluster, both members must store each write. So a running node with a failed disk blocks the other node,
 although a crashed node would not. The node therefore *gives way*: it gives up its quorum and the arbiter's vote, and
 forms a ring of its own. The other nodes see an ordinary node failure, so no protocol needs a special case for it.
-Giving way needs no write to the disk. docs/internals/store-protocol.md, "Giving way", has the rules.
+Giving way requires no disk write. For the rules, see docs/internals/store-protocol.md, "Giving way".
 
 A node that gives way loses its locks and protected guests. So it gives way only if the other nodes could then write. It
-returns early if they still cannot write, or if its disk no longer blocks them. To find out, it exchanges `Notice`
-messages with them outside the ring.
+rejoins before its disk has recovered if they still cannot write, or if the disk would no longer block them. To detect
+these cases, it exchanges `Notice` messages with them outside the ring.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ _CHECK_INTERVAL, _NOTICE_INTERVAL, _NOTICE_VALID = 0.25, 1.0, 3.0
 class Notice(IntEnum):
     """A message between a node with a failed disk and a node outside its ring.
 
-    The former sends DISK_FAILED or DISK_WORKS. The latter replies with STAY_AWAY, WELCOME or NOT_WRITING.
+    The node with the failed disk sends DISK_FAILED or DISK_WORKS. The other node replies with STAY_AWAY, WELCOME or
+    NOT_WRITING.
     """
 
     DISK_FAILED = 1
@@ -59,11 +60,11 @@ class Notice(IntEnum):
 
 @dataclass(slots=True)
 class _Absence:
-    """The state of this node's current absence from the ring.
+    """The state of this node while it stays out of the ring because of its disk.
 
-    hold:      seconds for which the disk must work before the node returns.
-    return_at: the time from which the node returns if the other nodes cannot write.
-    helped:    True if the other nodes have been able to write during this absence.
+    hold:      how many seconds the disk must work before this node rejoins.
+    return_at: when this node may rejoin if the other nodes still cannot write.
+    helped:    True if the other nodes have been able to write since this node left.
     """
 
     since: float
@@ -73,9 +74,9 @@ class _Absence:
 
 
 class GiveWay:
-    """Watches this node's disk, and decides when the node leaves the ring and returns.
+    """Monitors this node's disk, and decides when to leave the ring because of a disk failure and when to rejoin.
 
-    would_help: returns True if the members with working disks would write in a ring of their own.
+    would_help: returns True if the members with working disks could write in a ring of their own.
     """
 
     def __init__(self, context: NodeContext, device: NodeDevice, would_help: Callable[[], bool], now: float) -> None:
@@ -103,7 +104,10 @@ class GiveWay:
         return None if self._absence is None or self._failed else self._changed_at + self._absence.hold
 
     def notice_of(self, node: NodeId, now: float) -> Notice | None:
-        """Return DISK_FAILED or DISK_WORKS if `node` stays outside the ring because of its disk; otherwise None."""
+        """Return the disk status of a node that has left the ring because of its disk: DISK_FAILED or DISK_WORKS.
+
+        Return None for any other node.
+        """
         if node == self._context.me:
             return None if self._absence is None else self._own_notice
         notice, until = self._outside.get(node, (None, -inf))
@@ -120,14 +124,15 @@ class GiveWay:
         self._failed, self._changed_at, self._check_at = failed, now, now
 
     def on_ring_numbers_used_up(self, now: float) -> None:
-        """Probe the disk at once, because joining the next ring requires saving new ring numbers.
+        """Test the disk immediately, because this node has run out of reserved ring numbers.
 
-        If the disk has failed, this node cannot join, and must report the reason.
+        Before the node can join another ring, it must reserve more numbers on disk. If the disk has failed, the node
+        cannot join and must report why.
         """
         self._probe_at = now
 
     def on_peer_message(self, message: PeerMessage, now: float) -> None:
-        """Handle a notice. Unknown ones are ignored, because a later version may send them."""
+        """Handle a `Notice` from another node. Ignore unknown kinds, which a later version may send."""
         sender, payload = message.sender, message.payload
         kind = payload[len(_HEAD)] if payload.startswith(_HEAD) and len(payload) > len(_HEAD) else 0
         if kind in (Notice.DISK_FAILED, Notice.DISK_WORKS):
@@ -193,9 +198,10 @@ class GiveWay:
         self._set_away(False, now)
 
     def _set_away(self, away: bool, now: float) -> None:
-        """Leave or rejoin the ring.
+        """Leave the ring if `away` is True, otherwise rejoin it.
 
-        Quorum is given up first, because some quorum options would keep this node quorate while the other nodes write.
+        Before leaving, this node gives up its quorum. With some quorum options, it would otherwise stay quorate while
+        the other nodes write.
         """
         self._context.votequorum.set_abstaining(away, now)
         self._device.set_away(away, now)
@@ -215,7 +221,7 @@ class GiveWay:
     def _notify_outsiders(self, now: float) -> None:
         """Send the state of this node's disk to all reachable nodes outside its ring.
 
-        This includes nodes that this node cannot join because it cannot save a new ring number.
+        This also happens if the node cannot join a ring because its failed disk cannot store the ring number.
         """
         srp, self._notice_at = self._endpoint.srp, now + _NOTICE_INTERVAL
         members = srp.members if srp.phase == "operational" else ()

@@ -1,8 +1,8 @@
-"""Makes a node's own changes to the store: leases for its processes, and cleanup after absent nodes.
+"""Performs the store writes that a node initiates itself: leases for its processes, and cleanup after absent nodes.
 
-These changes are derived from the current tree, and re-evaluated whenever the tree changes or becomes writable. So no
-state has to survive a restart, and a failed operation is retried as soon as it can succeed. If two nodes try the same
-operation, the second attempt has no effect.
+The necessary writes are derived from the current tree, and re-evaluated whenever the tree changes or becomes writable.
+So no state has to survive a restart, and a failed operation is retried as soon as it can succeed. If two nodes try the
+same operation, the second attempt has no effect.
 """
 
 from __future__ import annotations
@@ -33,10 +33,13 @@ def concerns_housekeeping(event: TreeChanged | TreeReplaced | Outcome) -> bool:
 
 
 class OwnOperations:
-    """Submits this node's own operations and passes their outcomes to callbacks."""
+    """Submits the store operations that the daemon itself initiates, and passes their outcomes to callbacks."""
 
     def __init__(self, me: NodeId, replica: Replica, date: Callable[[], int], entropy: Entropy) -> None:
-        """Create the submitter. `date` returns the Unix time in seconds."""
+        """Start with no pending operations.
+
+        date: a function that returns the Unix time in seconds.
+        """
         self._me = me
         self._replica = replica
         self._date = date
@@ -45,10 +48,10 @@ class OwnOperations:
         self.now = 0.0
 
     def submit(self, operation: Operation, done: Done, for_others: bool = False) -> None:
-        """Set an operation's id, writer and time, and propose it. Raises the same errors as Replica.propose.
+        """Fill in an operation's id, writer and time, and propose it. Raises the same errors as Replica.propose.
 
         done:       called with the outcome.
-        for_others: see Replica.propose.
+        for_others: True to propose the operation even if this node cannot write to its disk (see Replica.propose).
         """
         operation.id, operation.writer = self._entropy(ID_BYTES), self._me
         operation.time = self._date() * 1_000_000_000
@@ -68,7 +71,10 @@ class OwnOperations:
 
 
 class Housekeeping:
-    """Manages leases and expired locks. The node passes events to it, and calls `run_due` when something is due."""
+    """Manages leases and removes expired locks.
+
+    The node passes events to this object, and calls `run_due` whenever `is_due` returns True.
+    """
 
     def __init__(
         self,
@@ -85,7 +91,7 @@ class Housekeeping:
         self._locks = LockRemover(me, replica, self._operations.submit, log)
 
     def on_store_event(self, event: TreeChanged | TreeReplaced | StatusChanged | Outcome, now: float) -> bool:
-        """Handle a store event. Return True if it concerns no other part of the node."""
+        """Handle a store event. Return True if it is the outcome of an operation that this object submitted."""
         if isinstance(event, Outcome):
             return self._operations.on_outcome(event)
         if isinstance(event, TreeChanged):
@@ -101,7 +107,7 @@ class Housekeeping:
         return False
 
     def on_configuration(self, change: ConfigurationChange) -> None:
-        """Handle a new regular configuration."""
+        """Record the members of a new ring, so that the leases of departed nodes can be released."""
         self.leases.members = change.members
 
     def on_verdict(self, verdict: Verdict) -> None:

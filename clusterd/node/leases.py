@@ -1,9 +1,12 @@
 """Acquires and releases leases for this node's processes (cfs/tree/leases.py).
 
-Each request has a session in the store. The session ends when the process releases the lease or exits. A node releases
-its own sessions once no process uses them, including those from before a restart. The ready members release the
-sessions of nodes that have left the membership: the first member immediately, the others later if necessary. A node
-that cannot write to its disk cannot see which leases it holds, so it releases both its ended and waiting sessions.
+In the store, each request is represented by a session, which ends when the process releases the lease or exits.
+Sessions are removed from the store as follows:
+- A node removes its own sessions once no process uses them, including those from before a restart.
+- The ready members remove the sessions of nodes that have left the membership. The member with the lowest id does so
+  immediately; the others step in later if necessary.
+- A node that cannot write to its disk would not notice being granted a lease. It therefore removes its waiting
+  sessions as well as its ended ones.
 
 Two processes never hold the same lease at the same time. When a node loses quorum, it revokes its leases before the
 other nodes continue without it (docs/reference/guarantees.md, Q4). A session is never reused afterwards, so an old log
@@ -98,13 +101,13 @@ class LeaseRequests:
     # --- for processes -------------------------------------------------------------------------------------------
 
     def add_request(self, number: int, name: str, text: str, wait: bool, quorate: bool) -> None:
-        """Request a lease. LeaseUpdate events with this number follow until the lease is lost, released or refused.
+        """Request a lease for a process. LeaseUpdate events follow until the lease is lost, released or refused.
 
-        number: a number that has not been used before.
+        number: identifies the request in these events. It must not have been used before.
         text:   the purpose of the lease, shown to other clients.
         wait:   True to queue for the lease. If False, the request is refused while another process holds the lease.
 
-        Raises BadArgument or NoQuorum.
+        Raises BadArgument if the name is invalid. Raises NoQuorum if this node has no quorum.
         """
         if "/" in name or check_path(name, 1):
             raise BadArgument(f"{name!r} is not a valid lease name: use 1 to 255 bytes without a slash")
@@ -129,7 +132,7 @@ class LeaseRequests:
     # --- events --------------------------------------------------------------------------------------------------
 
     def on_path_changed(self, path: str) -> None:
-        """Handle a change to an entry in `priv`."""
+        """Schedule a check of the affected lease if the changed path, which is below `priv`, belongs to one."""
         name = leases.lease_name(path)
         if name:
             self._queued[name] = None
@@ -163,7 +166,7 @@ class LeaseRequests:
         return earliest(self._turn_at if self._queued else None, *self._scheduled.values())
 
     def check_queued(self, now: float) -> None:
-        """Check the queued leases, at most TURN of them."""
+        """Process the leases that are due for a check. One call handles at most TURN of them."""
         for name in [name for name, when in self._scheduled.items() if now >= when]:
             del self._scheduled[name]
             self._queued[name] = None
@@ -214,7 +217,10 @@ class LeaseRequests:
             self._scheduled[request.name] = min(request.deadline, self._scheduled.get(request.name, request.deadline))
 
     def _queue_again(self, request: _Request) -> None:
-        """Requeue the request with a new session once the store is writable. The old session is released."""
+        """Give a lease request a new session, with which it is queued again once the store is writable.
+
+        The old session is released.
+        """
         request.session, request.asked, request.before = self._entropy(SESSION_BYTES), False, None
 
     def _report_position(self, request: _Request, number: int, queued: QueueEntry) -> None:
@@ -256,7 +262,7 @@ class LeaseRequests:
             self._queued[request.name] = None
 
     def _release(self, name: str, queue: list[QueueEntry], unseen: list[bytes], now: float) -> None:
-        """Remove ended sessions, and those of absent nodes, from the queue of the lease `name`."""
+        """Remove stale entries from the queue of the lease `name`: ended requests, and requests from absent nodes."""
         here = {request.session for request in self._by_name.get(name, ())}
         gone = unseen + [queued.session for queued in queue if queued.node == self._me and queued.session not in here]
         away = [queued.session for queued in queue if queued.node != self._me and queued.node not in self.members]

@@ -18,9 +18,10 @@ class RingLeave:
     """Tracks this node's clean departure from the ring."""
 
     def __init__(self, replica: Replica, farewell: bool, now: float) -> None:
-        """Start the departure.
+        """Start leaving the ring.
 
-        farewell: True if the members must receive this node's last message, so that they stop counting its votes.
+        farewell: True to wait until all members have received this node's last message, which makes them stop counting
+                  its votes.
         """
         self._replica = replica
         self._farewell = farewell
@@ -31,14 +32,20 @@ class RingLeave:
         return earliest(self._outcomes_until, self._goodbye_at)
 
     def handle_timeout(self, now: float) -> bool:
-        """Fail pending requests after OUTCOMES_WAIT. Return True once the node must leave without further delay."""
+        """Handle a timeout while leaving the ring. Return True if this node must leave without further waiting.
+
+        Store requests that are still pending after OUTCOMES_WAIT seconds fail.
+        """
         if self._outcomes_until is not None and now >= self._outcomes_until:
             self._outcomes_until = None
             self._replica.on_left(now)
         return now >= self._goodbye_at
 
     def may_leave(self, srp: Srp, outbox: Outbox) -> bool:
-        """Return True if all messages have been sent (and received, where necessary) and no write is pending."""
+        """Return True if this node may leave the ring: all its messages have been sent and no write is pending.
+
+        If `farewell` was set, all members must also have received the messages.
+        """
         if srp.backlog_bytes or outbox.waiting or self._replica.has_pending:
             return False
         # If the leave notice overtook this node's last message, the ring would end without that message.

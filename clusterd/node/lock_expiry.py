@@ -1,10 +1,12 @@
-"""Removes expired locks: directories in `priv/lock` that have not been renewed for LOCK_TIMEOUT seconds
-(cfs/tree/locks.py).
+"""Removes expired locks from the tree.
 
-Each node measures how long each lock has remained unchanged. The first ready member removes an expired lock. If the
-lock still exists, the other members try in turn, so a restart of the first member does not extend the lock.
-The timer also runs while the store is not writable. A node without quorum cannot release its locks, and they must not
-block other nodes once the store is writable again.
+A lock is a directory in `priv/lock`. It expires if it is not renewed for LOCK_TIMEOUT seconds (cfs/tree/locks.py).
+
+Each node measures how long each lock has remained unchanged. The ready member with the lowest id removes an expired
+lock. If the lock still exists, the other members try in turn, so restarting that member does not extend the lock.
+
+Locks also age while the store is not writable. A node without quorum cannot release its locks, and they must not block
+other nodes once the store is writable again.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ class LockRemover:
         self._turn_at = 0.0
 
     def on_path_changed(self, path: str, now: float) -> None:
-        """Handle a change to an entry in `priv`."""
+        """Update the age of the affected lock if the changed path, which is below `priv`, is a lock."""
         if locks.is_lock(path):
             self._expiry.observe(path, self._replica.state.get(path), now)
 

@@ -45,7 +45,7 @@ STATUS_BACKLOG = 1 << 16
 
 
 class Node:
-    """Takes the inputs of one node, and returns its datagrams, events and next timeout."""
+    """One complete cluster node without I/O. It processes inputs, and produces datagrams, events and a next timeout."""
 
     def __init__(self, parts: Parts, log: Log) -> None:
         self.parts = parts
@@ -95,19 +95,19 @@ class Node:
         self._route(now)
 
     def on_refused(self, link: LinkId, address: Address, reason: PathReason, sure: bool, now: float) -> None:
-        """See Endpoint.on_refused."""
+        """Handle a socket error: nothing listens at `address`, or it is unreachable (see Endpoint.on_refused)."""
         self.router.check_lease(now)
         self.endpoint.on_refused(link, address, reason, sure, now)
         self._route_all(now)
 
     def on_too_big(self, link: LinkId, address: Address, size: int, sure: bool, now: float) -> None:
-        """See Endpoint.on_too_big."""
+        """Handle EMSGSIZE: packets larger than `size` bytes do not reach `address` (see Endpoint.on_too_big)."""
         self.router.check_lease(now)
         self.endpoint.on_too_big(link, address, size, sure, now)
         self._route_all(now)
 
     def set_link_down(self, link: LinkId, reason: str | None, now: float) -> None:
-        """See Endpoint.set_link_disabled."""
+        """Disable a link on this node, or re-enable it if `reason` is None (see Endpoint.set_link_disabled)."""
         self.router.check_lease(now)
         self.endpoint.set_link_disabled(link, reason, now)
         self._route_all(now)
@@ -132,7 +132,10 @@ class Node:
         self._route(now, store_input=True)
 
     def on_device_input(self, handle: Callable[..., None], *arguments: Any) -> None:
-        """Call `handle`, a method of `device.client`, and process its effects. The last argument must be the time."""
+        """Call `handle(*arguments)`, a method of the quorum device's client, and process the resulting events.
+
+        The last argument must be the current time.
+        """
         now: float = arguments[-1]
         self.router.check_lease(now)
         handle(*arguments)
@@ -145,18 +148,21 @@ class Node:
         self._route(now, store_input=True)
 
     def request_lease(self, number: int, name: str, text: str, wait: bool, now: float) -> None:
-        """Request a lease for a local process (see LeaseRequests.add_request). Raises BadArgument or NoQuorum."""
+        """Request a lease for a local process (see LeaseRequests.add_request).
+
+        Raises BadArgument if the name is invalid. Raises NoQuorum if this node has no quorum.
+        """
         self.parts.housekeeping.leases.add_request(number, name, text, wait, self.quorate(now))
         self._route_all(now)
 
     def release_lease(self, number: int, now: float) -> None:
-        """Release a lease, because its process no longer needs it or has exited."""
+        """Release a lease, because the process that requested it no longer needs it or has exited."""
         self.router.check_lease(now)
         self.parts.housekeeping.leases.remove_request(number)
         self._route_all(now)
 
     def request_level(self, now: float) -> None:
-        """Raise the store to FILES_LEVEL (cfs/limits.py) as soon as all nodes support it."""
+        """Upgrade the store to feature level FILES_LEVEL (cfs/limits.py) as soon as all nodes support it."""
         self.router.check_lease(now)
         self.replica.request_level(FILES_LEVEL, now)
         self._route_all(now)
@@ -168,14 +174,20 @@ class Node:
         self._route_all(now)
 
     def change_config(self, text: bytes, now: float) -> bytes:
-        """Propose a configuration to all members. Return the id of the later ChangeConcluded event. Raises Refused."""
+        """Propose a new configuration to all members, and return the id of the change.
+
+        A ChangeConcluded event with this id follows. Raises Refused if the change cannot be proposed.
+        """
         self.require_quorum(now)
         change_id = self.agreement.propose(ChangeKind.CONFIG, text)
         self._route_all(now)
         return change_id
 
     def rotate_key(self, now: float) -> bytes:
-        """Replace the cluster key. A ChangeConcluded event with the returned id follows. Raises Refused."""
+        """Start replacing the cluster key, and return the id of the change.
+
+        A ChangeConcluded event with this id follows. Raises Refused if the change cannot be proposed.
+        """
         self.require_quorum(now)
         change_id = self.key_rotation.start(now)
         self._route_all(now)
@@ -187,25 +199,34 @@ class Node:
             raise NoQuorum("this node has no quorum: the cluster cannot be changed from here")
 
     def on_names_resolved(self, now: float) -> None:
-        """Apply the newly resolved addresses, and recheck any proposed configuration that was waiting for them."""
+        """Apply the addresses from a host name lookup, and recheck any proposed configuration that needed them."""
         self.trial_coordinator.update_addresses(now)
         self.agreement.judge_again()
         self._route_all(now)
 
     def set_expected_votes(self, votes: int, now: float, for_good: bool = False) -> None:
-        """Set the expected votes (see Votequorum.set_expected). Raises Refused with the reasons."""
+        """Set the expected votes on all members (see Votequorum.set_expected).
+
+        Raises Refused if the value is not allowed; the error explains why.
+        """
         self.router.check_lease(now)
         self.votequorum.set_expected(votes, for_good)
         self._route_all(now)
 
     def cancel_wait_for_all(self, now: float) -> None:
-        """See Votequorum.cancel_wait_for_all. Raises Refused."""
+        """Cancel wait_for_all on all members (see Votequorum.cancel_wait_for_all).
+
+        Raises Refused if this node is not in a ring, or if wait_for_all is neither configured nor in effect.
+        """
         self.router.check_lease(now)
         self.votequorum.cancel_wait_for_all()
         self._route_all(now)
 
     def recover(self, now: float, recorded: RecoveryClaim | None = None, arbiter_lost: bool = False) -> None:
-        """Form a new ring to make this node's tree authoritative (see Replica.request_recovery). Raises Refused."""
+        """Force a recovery of the store, which makes this node's copy of the tree authoritative.
+
+        A new ring is formed for this purpose (see Replica.request_recovery). Raises Refused if recovery is not allowed.
+        """
         self.router.check_lease(now)
         self.replica.request_recovery(now, recorded, arbiter_lost)
         self.endpoint.srp.reform_ring("forced recovery of the store", now)
@@ -231,7 +252,7 @@ class Node:
         self._route_all(now)
 
     def renew_keys(self, now: float) -> None:
-        """See Endpoint.renew_keys."""
+        """Replace all keys, because packet counters may have been reused (see Endpoint.renew_keys)."""
         self.router.check_lease(now)
         self.endpoint.renew_keys(now)
         self._route_all(now)
@@ -241,7 +262,7 @@ class Node:
 
         reason: the text for the members' logs.
 
-        Raises QueueFull.
+        Raises QueueFull if the ring has no room for the request.
         """
         self.router.check_lease(now)
         if self.parts.outbox.waiting:  # otherwise, repeated requests would fill the memory while the ring is down
@@ -252,7 +273,7 @@ class Node:
     def leave(self, now: float) -> None:
         """Leave the ring cleanly. `left` becomes True once the leave notice has been sent.
 
-        With allow_downscale, the other members are first notified, in message order, that this node's votes no longer
+        With allow_downscale, an ordered message first notifies the other members that this node's votes no longer
         count. A stalled ring delays the departure by at most GOODBYE_WAIT seconds. Outcomes of pending writes are still
         reported if they arrive within OUTCOMES_WAIT seconds. New writes are refused.
         """
@@ -262,14 +283,14 @@ class Node:
         self._route_all(now)
 
     def pump(self, now: float) -> None:
-        """Handle the effects of calls that were made directly to `groups` or another part."""
+        """Process pending events. Call this after using `groups` or another of the node's components directly."""
         self.router.check_lease(now)
         self._route_all(now)
 
     def send_group_messages(self, awaited: bool, now: float) -> None:
-        """Submit the messages that were passed to `groups`.
+        """Submit the process group messages that are queued in `groups` to the ring.
 
-        awaited: True if there is only one message, and its sender may be waiting for its delivery (see `events_first`).
+        awaited: True if only one message is queued and its sender may be waiting for delivery (see `events_first`).
         """
         self.router.check_lease(now)
         self._sender_waits = awaited and self._leave is None and not self.endpoint.srp.backlog_bytes
@@ -291,12 +312,12 @@ class Node:
 
     @property
     def configuration(self) -> ConfigurationChange | None:
-        """The most recently installed regular configuration."""
+        """The ConfigurationChange event of the latest regular (not transitional) ring, or None before the first."""
         return self.router.configuration
 
     @property
     def removed(self) -> frozenset[NodeId]:
-        """The nodes that have been removed from the cluster and are still on record."""
+        """The ids of the removed cluster nodes of which this node still keeps a record."""
         return self.parts.reconfig.removed
 
     @property
@@ -305,9 +326,10 @@ class Node:
         return self.parts.reconfig.key_rotation.is_due
 
     def group_room(self) -> int:
-        """Return how many bytes local group members may send now. If the result is 0, a GroupRoom event follows later.
+        """Return how many bytes local processes may send to their process groups now.
 
-        The result is 0 until the barrier has passed, because all members buffer earlier messages in limited memory.
+        The result is 0 while a new ring is synchronizing, because the members would have to buffer the messages. If the
+        result is 0, a GroupRoom event follows as soon as there is room again.
         """
         room = 0
         srp = self.endpoint.srp
@@ -317,7 +339,7 @@ class Node:
         return room
 
     def _is_ring_idle(self) -> bool:
-        """Return True if nothing but status values is waiting for the ring."""
+        """Return True if the ring's send queue is nearly empty, so that status values may be sent."""
         free = self.parts.sync.done and not self.parts.outbox.waiting and self._leave is None
         return free and self.endpoint.srp.backlog_bytes < STATUS_BACKLOG
 
@@ -325,10 +347,10 @@ class Node:
 
     @property
     def events_first(self) -> bool:
-        """True if the only queued event is a group message whose local sender is waiting for its delivery.
+        """True if the driver should handle the queued event before it sends datagrams.
 
-        The driver then reports the event before it encrypts and sends the message. For 200 kB, this cuts the sender's
-        wait from 2.7 ms to 0.4 ms.
+        This is the case if the only event is a group message whose local sender is waiting for delivery. The sender
+        then need not wait for encryption and sending. For 200 kB, this cuts its wait from 2.7 ms to 0.4 ms.
         """
         return self._answer_ready and len(self._events) == 1
 
@@ -389,12 +411,15 @@ class Node:
     # -- after an input --------------------------------------------------------------------------------------
 
     def _route(self, now: float, store_input: bool = False) -> None:
-        """Route the effects of an input to the endpoint or the store. Poll all parts only if necessary."""
+        """Process the events that follow an input to the endpoint or the store, using the fast path if possible."""
         if not self.router.route_frequent(now, store_input) or self._room_wanted or self._leave is not None:
             self._route_all(now)
 
     def _route_all(self, now: float) -> None:
-        """Route the effects of any input. Then emit GroupRoom and complete a pending departure, if either is due."""
+        """Process the pending events of all components.
+
+        Then emit a GroupRoom event if one is due, and finish leaving the ring if a departure is ready to complete.
+        """
         self.router.route_all(now)
         if self._room_wanted and self.group_room():
             self._events.append(GroupRoom())

@@ -1,6 +1,6 @@
-"""Creates the parts of one node, and defines how an event of one part affects the others.
+"""Creates the components of one node, and defines how an event in one component affects the others.
 
-router.py decides when each of these methods is called.
+router.py decides when each event handler of `Parts` is called.
 """
 
 from __future__ import annotations

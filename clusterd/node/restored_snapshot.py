@@ -1,22 +1,23 @@
-"""Detects that this VM was restored from a memory snapshot: peers have received messages it has no record of sending.
+"""Detects that this VM was restored from a memory snapshot.
 
-Some hypervisors restore a snapshot without notifying the guest (transport/io/fork.py handles those that do). After a
-restore, the whole state of the process is stale: its ring has moved on, its packet counters have been used before, and
-its log on disk lacks entries that it once acknowledged. The process must exit and restart from disk.
+The symptom is that peers have received messages that this node has no record of sending. Some hypervisors restore a
+snapshot without notifying the guest; transport/io/fork.py handles those that do notify it. After a restore, the whole
+state of the process is stale. Its ring has moved on, its packet counters have been used before, and its log on disk
+lacks entries that it once acknowledged. The process must exit and restart from disk.
 
-Peers report the discrepancy (transport/link/restore_detector.py). A hostile or faulty peer could send such reports at
-any time and make this daemon restart over and over. Therefore, a reporting peer's answers no longer count in this
-node's quorum verdicts, and the process accepts the reports only in two cases:
+Peers report the symptom (transport/link/restore_detector.py). A hostile or faulty peer could send such reports at any
+time and make this daemon restart over and over. So at first, a report only excludes that peer's replies from this
+node's quorum decisions. The process exits in just two cases:
 
-- Without the reporting peers, this node and the other listed nodes have too few votes for quorum. So the reporting
-  peers could deny this node quorum anyway.
+- Without the reporting peers, this node and the other listed nodes have too few votes for quorum. The reporting
+  peers could then deny this node quorum anyway.
 - REPORT_DELAY seconds after a report, no other peer is reachable, or this node and the reachable ones have too few
   votes for quorum.
 
 So in a cluster that stays quorate if any single node fails, one faulty node cannot make another node restart. Rejecting
-a true report does no harm, because only answers from the other peers count in this node's verdicts.
+a true report does no harm, because this node's quorum then relies only on replies from the other peers.
 
-This is a core as described in transport/core.py.
+This module is a core as described in transport/core.py.
 """
 
 from __future__ import annotations
@@ -32,16 +33,16 @@ REPORT_DELAY = 2.0
 
 @dataclass(frozen=True, slots=True)
 class SnapshotRestored:
-    """Reports that the process must exit at once without sending anything else.
+    """Reports that this node was restored from a memory snapshot. The process must exit without sending anything more.
 
-    reporters: the peers that have reported the discrepancy.
+    reporters: the peers that have received messages that this node has no record of sending.
     """
 
     reporters: tuple[NodeId, ...]
 
 
 class SnapshotDetector:
-    """Collects the peers' reports about this process and decides whether to accept them."""
+    """Collects the peers' reports that this node was restored from a snapshot, and decides whether to trust them."""
 
     def __init__(self, me: NodeId) -> None:
         self.reporters: set[NodeId] = set()
@@ -50,7 +51,7 @@ class SnapshotDetector:
         self._judge_at: float | None = None
 
     def add_report(self, peer: NodeId, now: float) -> bool:
-        """Handle a report from `peer`. Return True if it is the peer's first one."""
+        """Record a peer's report that this node was restored from a snapshot. Return False if it is a repeat."""
         if peer in self.reporters:
             return False
         self.reporters.add(peer)
@@ -64,11 +65,11 @@ class SnapshotDetector:
     def is_restored(
         self, votes: Mapping[NodeId, int], reached: Set[NodeId], suffice: Callable[[int], bool], now: float
     ) -> bool:
-        """Return True if the reports are accepted (see the module's docstring).
+        """Return True if this node should trust the peers' reports that it was restored from a memory snapshot.
 
         votes:   node id -> votes, for all listed nodes and this one.
         reached: the reachable peers.
-        suffice: returns True if this many votes, plus those of the quorum device, make this node quorate.
+        suffice: returns True if the given number of votes, plus the quorum device's votes, is enough for quorum.
         """
         self.reporters &= votes.keys()  # removed nodes do not count
         if not self.reporters:

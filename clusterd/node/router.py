@@ -1,12 +1,12 @@
 """Moves messages and events between the parts of one node (parts.py).
 
-A received message passes `route_all`, `_on_transport`, `_on_delivery` and `_deliver`, which hands it to the service of
-its channel. `drain` then sends that service's messages and passes on its events. `route_frequent` takes the same steps
-for the three most frequent events, without polling the other services.
+A received message passes through `route_all`, `_on_transport`, `_on_delivery` and `_deliver`. The last of these hands
+it to the service that owns its channel. `drain` then sends that service's messages and passes on its events.
+`route_frequent` is a fast path for the three most frequent events, which does not poll the other services.
 
 Three rules are enforced here (docs/reference/guarantees.md):
-- The quorum verdict's lease is checked before any input (Q4).
-- A verdict is reported after the membership change it belongs to and before any message on the new ring (Q3).
+- The quorum lease is checked before any input (Q4).
+- A quorum verdict is reported after its membership change, and before any message on the new ring (Q3).
   Therefore, messages wait for the synchronization barrier, except those for services marked `early`.
 - The store is notified of quorum changes only through `_on_verdict`.
 """
@@ -50,7 +50,10 @@ def _is_for_store(event: ReportedEvent | Beat) -> TypeGuard[Delivery | Progress]
 
 
 class Router:
-    """Routes the effects of an input: call `check_lease` before the input, and a `route_` method after it."""
+    """Moves messages and events between the components of a node.
+
+    Call `check_lease` before each input, and `route_frequent` or `route_all` after it.
+    """
 
     def __init__(self, parts: Parts, on_own_message: Callable[[], None]) -> None:
         """Create the router. `on_own_message` is called when a group message from this node has been delivered."""
@@ -86,7 +89,7 @@ class Router:
     # -- before an input -------------------------------------------------------------------------------------
 
     def check_lease(self, now: float) -> None:
-        """Check the verdict's lease, so that a suspended or disconnected process first reports its loss of quorum."""
+        """Check if the quorum lease has expired, so that a loss of quorum is reported before any input is handled."""
         due = self._votequorum.next_timeout()
         if due is not None and now >= due:
             self._votequorum.handle_timeout(now)
@@ -94,9 +97,10 @@ class Router:
             self._work_pending = self._timeout_stale = True
 
     def before_store_input(self, now: float) -> None:
-        """Check the quorum lease before an input to the store.
+        """Check the quorum lease before the store handles an input.
 
-        Unless the store is steady (see `Replica`), the input may affect any part, so `route_all` must follow.
+        If the store is not in its steady state (`Replica.steady`), the input may affect any component. In that case,
+        also note that `route_all` must run afterward.
         """
         self.check_lease(now)
         self._work_pending |= not self._replica.steady
@@ -130,11 +134,14 @@ class Router:
         self._work_pending = False
 
     def route_frequent(self, now: float, store_input: bool = False) -> bool:
-        """Route the events that affect only one part each. Return False if `route_all` must follow.
+        """Route the most frequent events on a fast path. Return False if `route_all` must be called too.
 
-        This fast path handles process group messages, and the messages and claims of a steady store. It also handles a
-        Beat while this node is quorate, which only extends the lease. `route_all` would add 40 to 50 % to the cost of a
-        message or write.
+        Each of these events affects only one component:
+        - process group messages;
+        - the store's messages and progress values, while `Replica.steady` is True;
+        - Beat events while this node is quorate, which only extend the quorum lease.
+
+        `route_all` would add 40 to 50% to the cost of a message or write.
 
         store_input: True if the input went to the store, not to the endpoint.
         """
@@ -224,7 +231,7 @@ class Router:
             self._sync.hold(delivery)
 
     def _deliver(self, delivery: Delivery, now: float) -> None:
-        """Pass a message to its service, and report the resulting events before the next message."""
+        """Pass a message to its service, and immediately process the events that result."""
         payload = delivery.payload
         channel = payload[0]
         if channel == GROUPS:
@@ -236,7 +243,10 @@ class Router:
         self.drain(channel, now)
 
     def _on_beat(self, beat: Beat, now: float) -> None:
-        """Pass the peers' answers to the quorum lease, except those from peers that report a restored snapshot."""
+        """Renew the quorum lease with a Beat, which lists the peers that have recently processed this node's messages.
+
+        Peers are ignored if they have reported that this node was restored from a memory snapshot.
+        """
         peers, reporters = beat.peers, self._parts.snapshot_detector.reporters
         if reporters:
             peers = tuple(peer for peer in peers if peer not in reporters)
@@ -266,7 +276,7 @@ class Router:
         self._sync.start(change)
 
     def _on_synchronized(self, done: Synchronized, now: float) -> None:
-        """Activate all services, then deliver the messages that were waiting for the barrier."""
+        """Finish the synchronization of a new ring: activate all services, then deliver the held-back messages."""
         for service in self._services.values():
             service.sync_process(done.blobs.get(service.name, {}), now)
         for channel, service in self._services.items():
@@ -289,7 +299,10 @@ class Router:
         self._parts.on_store_status(event, now)
 
     def _on_store_change(self, event: TreeChanged | TreeReplaced | Outcome, now: float) -> None:
-        """Pass a store event to the other parts, and to the daemon unless it is the outcome of an internal write."""
+        """Pass a store event to the other components and to the daemon.
+
+        The outcomes of this node's internal writes are not passed to the daemon.
+        """
         parts = self._parts
         own = parts.reconfig.tree_copy.on_store_event(event) or parts.housekeeping.on_store_event(event, now)
         self._work_pending |= own or concerns_housekeeping(event)

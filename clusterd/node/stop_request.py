@@ -19,11 +19,11 @@ MAX_REASON = 255
 
 @dataclass(frozen=True, slots=True)
 class StopRequested:
-    """A member has stopped a node.
+    """Reports that a member has asked a node to stop.
 
-    node:   the node that stops.
-    by:     the member that has sent the request.
-    reason: for the logs; "" if there is none.
+    node:   the node that must stop.
+    by:     the member that sent the request.
+    reason: the text for the logs; "" if there is none.
     """
 
     node: NodeId
@@ -37,7 +37,7 @@ def encode(node: NodeId, reason: str) -> bytes:
 
 
 def decode(sender: NodeId, payload: bytes) -> StopRequested:
-    """Decode a message. Raises WireError."""
+    """Decode a request to stop a node. Raises WireError if it is malformed or has an unsupported version."""
     reader = Reader(payload)
     version = reader.u8()
     if version != VERSION:

@@ -67,8 +67,8 @@ class Tolerance:
     nodes:    the members whose failure is tolerated if nothing else fails.
     arbiter:  True if the arbiter's failure is tolerated if nothing else fails; None if there is no arbiter.
     count:    the number of members that may fail at once, in any combination. A voting arbiter counts as a member.
-    obstacle: the reason why one more failure is not tolerated.
-    concerns: the members that cause the obstacle; empty if no particular member does.
+    obstacle: the reason why `count` + 1 failures are not tolerated.
+    concerns: the members that are responsible for `obstacle`; empty if no particular member is.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -84,8 +84,9 @@ class _Arbiter:
 
     reached:  the members that have received the arbiter's vote over their own connection.
     witness:  True if the arbiter records which nodes hold the newest writes.
-    answer:   its last answer to a member; None if it keeps no record, or no member has published one.
-    unbroken: see QuorumDevice (cfs/replication/witness.py).
+    answer:   the arbiter's last explanation of its vote; None if it keeps no record, or no member has published one.
+    unbroken: the members that know that the arbiter has voted for no other ring since they were last in a majority
+              (see QuorumDevice in cfs/replication/witness.py).
     listed:   the number of configured nodes.
     """
 
@@ -109,7 +110,7 @@ class TolerancePredictor:
     def predict(self, is_quorate: bool) -> Tolerance:
         """Return the failures that the cluster tolerates.
 
-        is_quorate: the quorum verdict. The caller must have checked that its lease is still valid.
+        is_quorate: True if this node has quorum. The caller must have checked that the quorum lease is still valid.
         """
         node, config = self._node, self._node.active_config.config
         store = node.replica.forecast()
@@ -125,10 +126,10 @@ class TolerancePredictor:
         return self._tolerance
 
     def would_write_without_failed_disks(self) -> bool:
-        """Return True if the members with working disks would write in a ring of their own (give_way.py).
+        """Return True if the cluster could write once the members with failed disks have left the ring (give_way.py).
 
-        The result need not be certain. So an arbiter of version 0.3.0, which does not report the state of its disk, is
-        assumed to work.
+        This is only an estimate. An arbiter running version 0.3.0 does not report the state of its disk, so that disk
+        is assumed to work.
         """
         node, store, arbiter = self._node, self._node.replica.forecast(held_up=True), self._arbiter()
         quorum = node.votequorum.status()
@@ -204,14 +205,18 @@ class _Failures:
         return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle))
 
     def _spare(self, kind: list[NodeId]) -> list[NodeId]:
-        """Return the members of a group (see `_kinds`) whose individual failure is tolerated.
+        """Return the nodes in a group whose individual failure would not stop writes.
 
-        If one member's failure is tolerated, so is that of every member of the group with no more votes.
+        kind: a group from `_kinds`, whose nodes differ only in their votes. If the failure of one node is tolerated, so
+              is the failure of any node with the same or fewer votes.
         """
         return kind[bisect_left(kind, True, key=lambda node: self.obstacle([node]) is None) :]
 
     def _kinds(self) -> list[list[NodeId]]:
-        """Group the members that differ only in their votes. Each group is sorted by votes, highest first."""
+        """Group the members so that those in a group are interchangeable apart from their number of votes.
+
+        Each group is sorted by votes, highest first.
+        """
         arbiter, groups = self._arbiter, dict[object, list[NodeId]]()
         holders = arbiter.answer.record.holders if arbiter is not None and arbiter.answer is not None else ()
         votes, numbers = self._quorum.standing.votes, self._quorum.standing.numbers
@@ -248,7 +253,7 @@ class _Failures:
         return self._store_obstacle(left, has_arbiter) or refusal
 
     def _writes(self, store: StoreForecast, left: Ring, vote: DeviceVote, via: Ring = ()) -> bool:
-        """Return True if a ring of the members in `left` could write, given the arbiter's `vote`.
+        """Return True if the surviving members (`left`) could write in a new ring, given the arbiter's `vote`.
 
         via: the members of an intermediate ring that forms first, if any.
         """
@@ -259,7 +264,10 @@ class _Failures:
         return store.can_write(left, quorate, vote, () if arbiter is None else arbiter.unbroken)
 
     def _store_obstacle(self, left: Ring, has_arbiter: bool) -> Obstacle | None:
-        """Return why the members in `left` could not write even if a record-keeping arbiter voted for them, or None."""
+        """Return why the surviving members (`left`) could not write, or None if they could.
+
+        has_arbiter: True to assume that they have the vote of an arbiter that records who holds the newest writes.
+        """
         store, vote = self._store, DeviceVote.WITNESS if has_arbiter else DeviceVote.NONE
         if self._writes(store, left, vote):
             return None
@@ -272,7 +280,10 @@ class _Failures:
         return Obstacle.VOTERS if self._quorum.quorate_in(left, has_arbiter) == frozenset(left) else Obstacle.VOTES
 
     def _vote(self, left: Ring) -> tuple[DeviceVote, Obstacle]:
-        """Return the arbiter's vote for a ring of these members, and the obstacle if that vote does not suffice."""
+        """Predict the arbiter's vote for the surviving members (`left`).
+
+        Return the vote and an Obstacle. The Obstacle is the reason to report if that vote is not enough for writing.
+        """
         arbiter = self._arbiter
         assert arbiter is not None
         if arbiter.reached.isdisjoint(left):
@@ -287,7 +298,10 @@ class _Failures:
 
 
 def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: Ring) -> Obstacle | None:
-    """Return why a record-keeping arbiter would not vote for a ring of the members in `left`, or None if it would."""
+    """Return why the arbiter would not vote for the surviving members (`left`), or None if it would.
+
+    This applies to an arbiter that records which nodes hold the newest writes.
+    """
     stores = store.stores_in(left)
     if judge(None, stores).vote:  # more than half of the data needs neither the record nor the disk
         return None
@@ -302,7 +316,11 @@ def _witness_refusal(answer: WitnessAnswer | None, store: StoreForecast, left: R
 
 
 def _combinations(kinds: Sequence[Sequence[NodeId]], count: int) -> Iterator[list[NodeId]]:
-    """Yield the worst-case sets of `count` nodes. From each group in `kinds`, those with the most votes are taken."""
+    """Yield the worst-case sets of `count` failed nodes.
+
+    There is one set for each way to spread the failures over the groups in `kinds`. Within each group, the nodes with
+    the most votes fail.
+    """
     if not kinds:
         yield []
         return

@@ -1,6 +1,6 @@
-"""Shares a member's expected votes and quorum threshold, so that all members make the same predictions (tolerance.py).
+"""Shares each member's expected votes and quorum threshold, so that all members predict failures alike (tolerance.py).
 
-Both numbers depend on a node's history, for example on when it started, so they can differ within one ring. A member
+Both numbers depend on a node's history, such as when it started, so they can differ within one ring. A member
 publishes them as the status value KEY unless they equal the configured values. docs/internals/wire-protocol.md
 specifies the encoding.
 """
@@ -21,7 +21,10 @@ _NUMBERS = struct.Struct("!QQ")
 
 
 def publish(status: NodeStatus, verdict: Verdict, options: QuorumOptions, now: float) -> None:
-    """Publish this node's vote counts for the prediction of failures. Without quorum, no prediction is needed."""
+    """Publish this node's expected votes and quorum threshold, which the members use to predict failure tolerance.
+
+    Nothing is published without quorum, because no prediction is needed then.
+    """
     numbers = Numbers(verdict.expected, verdict.quorum)
     if verdict.quorate:
         status.update_value(KEY, b"" if numbers == _configured(options) else _NUMBERS.pack(*numbers), now)

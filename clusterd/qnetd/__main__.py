@@ -1,7 +1,7 @@
-"""clusterd-qnetd: an arbiter for any number of clusters, on a host outside them.
+"""clusterd-qnetd: an arbiter for any number of clusters, which runs on a host outside them.
 
-Without a command, it runs in the foreground. Exit codes are the same as the daemon's: 0 after a signal, 2 for an
-invalid command line, 1 for any other failure. The commands have the exit codes of clusterctl.
+Without a subcommand, the service runs in the foreground. It uses the same exit codes as clusterd: 0 after a signal, 2
+for an invalid command line, 1 for any other failure. The subcommands use the same exit codes as clusterctl.
 """
 
 from __future__ import annotations

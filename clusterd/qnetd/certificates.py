@@ -24,7 +24,10 @@ MIN_RSA_BITS = 2048
 
 
 def create() -> bytes:
-    """Return a new identity in PEM format. The server's key and certificate come first, as TLS contexts expect."""
+    """Create the keys and certificates of the arbiter's server and CA, and return them in PEM format.
+
+    The server's key and certificate come first, as TLS contexts expect.
+    """
     authority, server = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
     constraints = x509.BasicConstraints(ca=True, path_length=0)
     root = _builder(AUTHORITY, authority.public_key(), authority).add_extension(constraints, critical=True)
@@ -39,7 +42,10 @@ def create() -> bytes:
 
 
 def sign(identity: bytes, cluster: str, request: bytes) -> bytes:
-    """Return a certificate for the cluster. Raises ValueError if the request (DER) is invalid or for another name."""
+    """Sign a cluster's certificate request (DER), and return the certificate.
+
+    Raises ValueError if the request is invalid or names a different cluster.
+    """
     with _refuse_errors("the certificate request is invalid"):
         asked = x509.load_der_x509_csr(request)
         key, valid = asked.public_key(), asked.is_signature_valid

@@ -1,4 +1,7 @@
-"""The commands of clusterd-qnetd, such as `invite`. They call the service (clusterd/host/local_arbiter.py)."""
+"""Implements the subcommands of clusterd-qnetd, such as `invite`.
+
+They send their requests to the running service (clusterd/host/local_arbiter.py).
+"""
 
 from __future__ import annotations
 
@@ -26,14 +29,17 @@ from quorum.device.types import DEFAULT_PORT
 
 
 class Result(NamedTuple):
-    """A command's answer: data for --json, and text."""
+    """A command's result: `answer` for --json, and `text` for normal output."""
 
     answer: dict[str, Any]
     text: str
 
 
 def _command(function: Callable[..., Result]) -> click.Command:
-    """Turn a function into a command with --json. The function's first argument is the path of the service's socket."""
+    """Wrap a function as a click command with a --json option.
+
+    The function receives the path of the service's socket as its first argument.
+    """
 
     @click.pass_obj
     @wraps(function)
@@ -84,7 +90,10 @@ On any node of the cluster, run this command and enter the token:
 
 
 def own_address() -> str:
-    """Return the address from which this host would connect to others, or any other address that they can reach."""
+    """Return this host's source address for outgoing connections.
+
+    If there is no default route, return any usable address, or else the host name.
+    """
     for family, remote in ((socket.AF_INET, "192.0.2.1"), (socket.AF_INET6, "2001:db8::1")):  # nothing is sent
         with socket.socket(family, socket.SOCK_DGRAM) as probe, suppress(OSError):  # there is no route
             probe.connect((remote, 9))

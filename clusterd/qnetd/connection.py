@@ -1,7 +1,7 @@
-"""One connection from a node: TCP, then TLS after the message STARTTLS.
+"""Implements the arbiter's side of a node's connection, which starts as plain TCP and switches to TLS after STARTTLS.
 
-TLS uses memory buffers instead of asyncio's own implementation, for two reasons. The first bytes of TLS may arrive
-together with STARTTLS, and asyncio reserves 256 KiB for each connection.
+TLS runs on memory buffers instead of asyncio's own implementation, for two reasons. First, the initial TLS bytes may
+arrive together with the STARTTLS message. Second, asyncio would reserve 256 KiB for each connection.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ class Owner(Protocol):
 
 
 class Connection(asyncio.BufferedProtocol):
-    """A connection from one node.
+    """A connection from one node to the arbiter.
 
     number:      identifies the connection.
     address:     the node's IP address.
-    cluster:     the name in the node's certificate; "" before TLS or without a certificate.
-    key:         the digest of the certificate's key.
-    provisional: the key is not confirmed yet.
+    cluster:     the cluster name in the node's certificate; "" before TLS starts or if there is no certificate.
+    key:         the digest of the certificate's public key.
+    provisional: True if the cluster's setup has not confirmed this key yet.
     """
 
     def __init__(self, number: int, owner: Owner, context: ssl.SSLContext) -> None:

@@ -28,11 +28,11 @@ _MAX_NEW_KEYS = 8
 
 @dataclass(frozen=True, slots=True)
 class EnrolledCluster:
-    """A cluster and its keys, as digests.
+    """A cluster that may use the arbiter, with the digests of its keys.
 
     since:    Unix time of the first enrollment.
     key:      the key in use; "" until a node has connected.
-    new_keys: enrolled keys that no node has used yet, from the oldest to the newest.
+    new_keys: enrolled keys that no node has used yet, oldest first.
     """
 
     since: float
@@ -65,12 +65,12 @@ class ProvisionalKey:
 
 @dataclass(slots=True)
 class Tokens:
-    """The unused tokens: digest -> Unix time at which it expires."""
+    """The unused enrollment tokens, stored as a map from each token's digest to its expiry in Unix time."""
 
     expiry: dict[str, float] = field(default_factory=dict)
 
     def add(self, token: str, expires: float, now: float) -> None:
-        """Add a token. Beyond MAX_TOKENS, the one that expires first becomes invalid."""
+        """Add a token. If there are then more than MAX_TOKENS, drop the one that expires first."""
         valid = {digest: until for digest, until in self.expiry.items() if until > now}
         valid[tokens.token_digest(token)] = expires
         self.expiry = dict(sorted(valid.items(), key=lambda one: one[1])[-MAX_TOKENS:])
@@ -78,7 +78,7 @@ class Tokens:
     def accepts(self, token: str, now: float) -> bool:
         """Return True if the token is known and has not expired.
 
-        An expiry more than twice MAX_TTL ahead is rejected too, because the clock must have been set back.
+        A token is also rejected if it expires more than 2 * MAX_TTL from now, which means that the clock was set back.
         """
         return now < self.expiry.get(tokens.token_digest(token), 0.0) <= now + 2 * tokens.MAX_TTL
 

@@ -48,7 +48,12 @@ class Identity:
 
 
 def load_identity(files: state.StateDirectory) -> Identity:
-    """Load the certificates, restore them from their spare copy, or create them. Raises Failed or OSError."""
+    """Load the arbiter's certificates and keys from the identity file.
+
+    A missing or damaged file is restored from its spare copy. If neither exists, a new identity is created.
+
+    Raises Failed if the identity is damaged or cannot be created. Raises OSError if a file cannot be accessed.
+    """
     path = files.path / state.IDENTITY
     data, spare = spare_files.read_file(path), spare_files.read_spare(path)
     if data is None and spare is None:

@@ -1,7 +1,7 @@
 """Limits the connections and log lines of *strangers*: hosts without a valid certificate, such as port scanners.
 
-When a limit is reached, a new connection replaces the oldest one from the address with the most connections. No host
-can therefore keep the nodes of a cluster from connecting.
+When a limit is reached, a new connection evicts an existing one. The victim is the oldest connection from the address
+that has the most. As a result, no host can prevent a cluster's nodes from connecting.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class AddressLog:
 
     There is also an overall limit, because one host can use thousands of addresses. Warnings with a `cluster` field are
     exempt from the overall limit, because only hosts with a certificate can cause them. They are limited per address
-    and cluster. All other lines are not limited.
+    and cluster. Other log levels, and warnings without an address, are not limited.
     """
 
     def __init__(self, log: Log, clock: Callable[[], float]) -> None:

@@ -1,7 +1,7 @@
 """Answers local commands such as `clusterd-qnetd invite` on a Unix socket (see clusterd/host/local_arbiter.py).
 
-Every local user may read the status, with a few concurrent connections at most. Only root and the arbiter's own user
-may send other requests.
+Only root and the arbiter's own user may send every kind of request. Other users may only read the status, and are
+limited to a few concurrent connections.
 """
 
 from __future__ import annotations
@@ -29,7 +29,10 @@ _UCRED = struct.Struct("iII")
 
 
 class LocalSocket:
-    """Answers the requests of local users. port: the TCP port for nodes."""
+    """Answers the requests of local users.
+
+    port: the TCP port on which the arbiter accepts nodes.
+    """
 
     def __init__(self, server: ArbiterServer, port: int) -> None:
         self._server = server

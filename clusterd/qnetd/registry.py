@@ -21,12 +21,12 @@ from transport.core import Log
 class Registry:
     """Tracks the enrolled clusters and the unused tokens, in memory and on disk.
 
-    on_revoked:   called with the name of a cluster after one of its keys, or its provisional key, has been revoked.
-    is_connected: returns True if a node is connected with an enrolled key of this cluster.
+    on_revoked:   called with a cluster's name after one of its keys has been revoked, even a provisional one.
+    is_connected: takes a cluster's name, and returns True if a node is connected with one of its enrolled keys.
     """
 
     def __init__(self, identity: Identity, files: StateDirectory, log: Log) -> None:
-        """Raises OSError if the files cannot be read."""
+        """Load the enrolled clusters and the unused tokens. Raises OSError if their files cannot be read."""
         self.identity = identity
         self.clusters = {name: EnrolledCluster.decode(data) for name, data in files.read_clusters().items()}
         self._tokens = Tokens.decode(files.read(TOKENS) or b"{}")
@@ -64,9 +64,10 @@ class Registry:
             self.on_revoked(cluster)
 
     def _save_later(self, cluster: str) -> None:
-        """Save a cluster's keys in the background.
+        """Save a cluster's keys in the background, after a new key has replaced the old one.
 
-        If the write fails, the first use of the new key after a restart revokes the previous key again.
+        A failed write is tolerated. The old key would be valid again after a restart, but only until a node uses the
+        new one.
         """
 
         async def save() -> None:
@@ -103,7 +104,8 @@ class Registry:
     async def check(self, cluster: str, token: str, former: bytes) -> None:
         """Raise ClientError unless the token can enroll this cluster now.
 
-        former: an earlier certificate for this cluster name. It lets a restored cluster replace the original one.
+        former: a certificate that this arbiter issued earlier for the same cluster name. With it, a cluster that was
+                restored from a backup may replace the original cluster.
         """
         async with self._changing:
             await self._check(cluster, token, former)
@@ -121,7 +123,10 @@ class Registry:
             raise Conflict(text, "switch off its nodes and run the command again, or use another arbiter")
 
     async def enroll_provisionally(self, cluster: str, request: bytes, token: str, former: bytes) -> bytes:
-        """Return a certificate for a provisional key. See `check`."""
+        """Enroll a key provisionally, until `confirm` is called, and return its certificate.
+
+        The same conditions apply as in `check`.
+        """
         async with self._changing:
             self._check_token(token)
             _check_name(cluster)
@@ -157,7 +162,10 @@ class Registry:
             raise Denied(text, "create a new one on the arbiter's host: clusterd-qnetd invite")
 
     async def enroll_new_key(self, cluster: str, request: bytes, present: str) -> bytes:
-        """Enroll a replacement for the caller's key `present`, and return its certificate. Raises ClientError."""
+        """Enroll a replacement key for the cluster, and return its certificate. Raises ClientError on failure.
+
+        present: the digest of the caller's current key, which the new key replaces.
+        """
         async with self._changing:
             certificate = await self._enroll(cluster, request, present)
         self._log.info(f"cluster {cluster}: enrolled a new key, which becomes active with its first use")
@@ -171,7 +179,10 @@ class Registry:
         return certificate
 
     async def _enroll(self, cluster: str, request: bytes, present: str = "") -> bytes:
-        """Sign a key and accept it from now on. present: the key that it replaces, if any."""
+        """Sign the key in `request`, add it to the cluster's accepted keys, and return its certificate.
+
+        present: the digest of the current key if the new key replaces it; otherwise "".
+        """
         _check_name(cluster)
         certificate, key = await self._sign(cluster, request)
         found = self.clusters.get(cluster) or EnrolledCluster(time.time())
@@ -184,15 +195,17 @@ class Registry:
         return certificate
 
     async def _sign(self, cluster: str, request: bytes) -> tuple[bytes, str]:
-        """Return a certificate and the digest of its key."""
+        """Sign a cluster's certificate request. Return the certificate and the digest of its public key."""
         certificate = await asyncio.to_thread(self.identity.sign, cluster, request)
         return certificate, key_digest(ssl.PEM_cert_to_DER_cert(certificate.decode()))
 
     async def forget(self, cluster: str) -> None:
-        """Revoke all keys of a cluster. Raises NotFound or Failed.
+        """Revoke all keys of a cluster.
 
-        The record of the cluster's votes is kept, because it is needed if the same cluster enrolls again. It is ignored
-        for a different cluster with the same name.
+        The record of the cluster's votes is kept, because it is needed if the same cluster enrolls again. The record is
+        ignored if a different cluster enrolls under the same name.
+
+        Raises NotFound if the cluster is not enrolled. Raises Failed if its key file cannot be deleted.
         """
         async with self._changing:
             if cluster not in self.clusters:

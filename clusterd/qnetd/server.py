@@ -92,7 +92,7 @@ class ArbiterServer:
         self._pump()
 
     def _on_revoked(self, cluster: str) -> None:
-        """Close the connections of a cluster that use a revoked key, or a provisional one."""
+        """Close each of the cluster's connections whose key is revoked or provisional."""
         for connection in list(self._connections.values()):
             if connection.cluster != cluster:
                 continue
@@ -119,7 +119,7 @@ class ArbiterServer:
         self._connections[number].abort()
 
     def close(self) -> None:
-        """Close all connections. No votes are sent: the nodes notice the end of the connection."""
+        """Close all connections. No final votes are sent, because the nodes detect the disconnect themselves."""
         self._alarm.close()
         for connection in self._connections.values():
             connection.abort()
@@ -131,7 +131,7 @@ class ArbiterServer:
         self._pump()
 
     def _pump(self) -> None:
-        """Carry out what the core requests, and set its timer."""
+        """Carry out the pending I/O requests of the arbiter's core, and set the timer for its next deadline."""
         while (event := self.core.next_event()) is not None:
             match event:
                 case Send(client, data):
@@ -173,7 +173,10 @@ class ArbiterServer:
         self._pump()
 
     async def _enroll(self, asked: Enroll) -> None:
-        """Answer a request for a certificate. A refusal has its reason in the first line, and a hint in the second."""
+        """Answer a request for a certificate.
+
+        A refusal consists of two lines: the reason and a hint.
+        """
         try:
             certificate = await self._certificate(asked) if asked.request or asked.stage else b""
             reply = EnrollReply(time.time(), certificate, self.registry.identity.authority, stage=asked.stage)
@@ -186,10 +189,10 @@ class ArbiterServer:
             self._pump()
 
     async def _certificate(self, asked: Enroll) -> bytes:
-        """Carry out a request, and return the new certificate, if any. Raises ClientError.
+        """Carry out an enrollment request. Return the new certificate, or b"" if the request does not produce one.
 
-        A node that has shown its cluster's current certificate needs no token. Names that differ in case are different
-        clusters.
+        A node that has authenticated with its cluster's current certificate needs no token. Cluster names are
+        case-sensitive. Raises ClientError if the request is refused or fails.
         """
         connection, cluster = self._connections.get(asked.client), asked.cluster
         if connection is not None and asked.authorized and cluster == connection.cluster:

@@ -74,9 +74,9 @@ async def _serve(listening: socket.socket, state: Path, path: str, log: Log) -> 
 
 
 class InternalErrors:
-    """Ends the service after an exception that no other code has handled, because votes depend on a consistent state.
+    """Stops the service after an unhandled exception, because the arbiter must not vote with an inconsistent state.
 
-    found: True after such an exception.
+    found: True once such an exception has occurred.
     """
 
     def __init__(self, stop: asyncio.Event, log: Log) -> None:
@@ -85,7 +85,7 @@ class InternalErrors:
         self._log = log
 
     def handle(self, _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        """Handle an exception as asyncio reports it."""
+        """Log an unhandled exception from the event loop, and stop the service unless it is an OSError."""
         error = context.get("exception") or context["message"]
         if isinstance(error, OSError):  # of the network, for example too many open files
             self._log.warning(f"{context['message']}: {error.strerror or error}")

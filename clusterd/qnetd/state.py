@@ -1,14 +1,15 @@
 """Stores the arbiter's files below its state directory:
 
-    identity.pem     the certificate authority and the server's certificate, with their keys (certificates.py)
-    tokens           the digests of unused tokens (enrollment.py)
-    clusters/NAME    the keys of a cluster (enrollment.py)
-    records/NAME     the last vote for a partition with half of a cluster's data (quorum/device/arbiter.py)
-    records/disk.probe  written every 30 s, and never read (quorum/device/disk.py)
+    identity.pem        the certificates and keys of the CA and the server (certificates.py)
+    tokens              the digests of unused enrollment tokens (enrollment.py)
+    clusters/NAME       the keys of a cluster (enrollment.py)
+    records/NAME        the vote record: the last vote for a partition that holds half of the cluster's data
+                        (quorum/device/arbiter.py)
+    records/disk.probe  written every 30 s to test the disk, and never read (quorum/device/disk.py)
 
 All files except identity.pem and disk.probe have a checksum. The identity, tokens and cluster files also have a spare
-copy (transport/io/spare_files.py), from which they are restored at startup. A damaged record counts as missing. The
-arbiter then votes only for a partition with more than half of the data, and writes a new record.
+copy (transport/io/spare_files.py), from which they are restored at startup if necessary. A damaged vote record counts
+as missing. The arbiter then votes only for a partition with more than half of the data, and writes a new record.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ _FOLDER_MODE = 0o700
 
 
 class StateDirectory:
-    """Reads the files at startup, and writes them on a thread of its own, in the order of the calls."""
+    """Manages the arbiter's state files. They are read at startup, and written in order on a dedicated thread."""
 
     def __init__(self, path: Path, log: Log) -> None:
-        """Raises OSError if the directory cannot be used."""
+        """Create the state directory and its subdirectories if they are missing. Raises OSError on failure."""
         self.path = path
         self._log = log
         self._failing = False
@@ -51,7 +52,7 @@ class StateDirectory:
         return strip_checksum(data)
 
     def keep(self, name: str, data: bytes) -> None:
-        """Rewrite a file or its spare copy if it differs from the intact content `data`. Failures are only logged."""
+        """Repair a file and its spare copy, so that both contain `data`. Failures are logged, not raised."""
         path = self.path / name
         try:
             if spare_files.read_file(path) != data:
@@ -62,12 +63,18 @@ class StateDirectory:
             self._log.error(f"state: cannot write {path} and its spare: {error.strerror or error}")
 
     def read_clusters(self) -> dict[str, bytes]:
-        """Return the content of all intact files in CLUSTERS, by cluster. Raises OSError."""
+        """Return the content of each cluster's key file, by cluster name. Files with no intact copy are skipped.
+
+        Raises OSError if the files cannot be read.
+        """
         found = {cluster: self.read(file_of(CLUSTERS, cluster)) for cluster in self._names(CLUSTERS)}
         return {cluster: content for cluster, content in found.items() if content is not None}
 
     def read_records(self) -> dict[str, bytes]:
-        """Return the files in RECORDS, by cluster. The core checks and adds their checksums. Raises OSError."""
+        """Return the raw content of each cluster's vote record, by cluster name.
+
+        The arbiter's core verifies the checksums. Raises OSError if the files cannot be read.
+        """
         paths = {cluster: self.path / file_of(RECORDS, cluster) for cluster in self._names(RECORDS)}
         return {cluster: spare_files.read_file(path) or b"" for cluster, path in paths.items()}
 
@@ -80,9 +87,9 @@ class StateDirectory:
         await self._run(name, lambda: spare_files.write_both(self.path / name, append_checksum(content)))
 
     async def write_record(self, name: str, data: bytes) -> None:
-        """Replace a file with `data`, which already has a checksum. Return once it is on disk.
+        """Replace a vote record with `data`, which already has a checksum. Return once it is on disk.
 
-        Raises OSError, which the core logs.
+        Raises OSError on failure. The error is not logged here, because the arbiter's core logs it.
         """
         await asyncio.get_running_loop().run_in_executor(self._thread, write_durably, self.path / name, data)
 
@@ -91,7 +98,7 @@ class StateDirectory:
         await self._run(name, lambda: spare_files.remove_both(self.path / name))
 
     async def _run(self, name: str, work: Callable[[], None]) -> None:
-        """Run `work` on the file thread. Log only the first of consecutive failures, and the next success."""
+        """Run `work` on the writer thread. Log only the first of consecutive failures, and the next success."""
         try:
             await asyncio.get_running_loop().run_in_executor(self._thread, work)
         except OSError as error:
@@ -104,12 +111,15 @@ class StateDirectory:
             self._log.info(f"state: {self.path} is writable again")
 
     def close(self) -> None:
-        """Finish all writes."""
+        """Wait for all pending writes, and stop the writer thread."""
         self._thread.shutdown()
 
 
 def file_of(folder: str, cluster: str) -> str:
-    """Return the relative path of a cluster's file in `folder`. Dots are escaped, because a dot starts a suffix."""
+    """Return the relative path of a cluster's file in `folder`.
+
+    Dots in the cluster's name are escaped, so that they are not mistaken for the start of a file extension.
+    """
     return f"{folder}/{cluster.replace('%', '%25').replace('/', '%2F').replace('.', '%2E')}"
 
 

@@ -15,9 +15,9 @@ from transport.witness import Reason
 
 
 def describe(core: ArbiterStatus, enrolled: dict[str, EnrolledCluster], port: int) -> dict[str, Any]:
-    """Return the answer for --json, in which all times are Unix times.
+    """Return the arbiter's status for --json, with all times converted to Unix time.
 
-    The core also knows the records of clusters that were forgotten. They are left out.
+    Only enrolled clusters are listed, although `core` may also contain the records of removed ones.
     """
     offset = time.time() - clock()
     active = {cluster.name: cluster for cluster in core.clusters}
@@ -36,7 +36,8 @@ def describe(core: ArbiterStatus, enrolled: dict[str, EnrolledCluster], port: in
 def _cluster(cluster: ClusterStatus | None, unix: Callable[[float], float]) -> dict[str, Any]:
     """Return the status of a cluster for --json.
 
-    cluster: None if no node has connected since the arbiter started, and there is no record.
+    cluster: the cluster's state in the arbiter's core. None if the cluster has no vote record and none of its nodes has
+             connected since the arbiter started.
     unix:    converts a time on the arbiter's clock to Unix time.
     """
     algorithm = cluster.algorithm if cluster else None

@@ -98,9 +98,9 @@ class ActiveConfig:
         entropy: Entropy,
         log: Log,
     ) -> None:
-        """Start with the configuration `loaded`.
+        """Start with `loaded` as the active configuration.
 
-        objection: returns why the given quorum options cannot be applied now, or "".
+        objection: returns the reason why the given quorum options cannot be applied now, or "" if they can.
         date:      returns the Unix time in seconds, for messages to users.
         """
         self.config = loaded.config
@@ -119,7 +119,7 @@ class ActiveConfig:
     def find_objections(self, kind: ChangeKind, body: bytes, in_force: bool) -> list[str] | None:
         """Return the objections to a change, or None if the change cannot be checked yet.
 
-        in_force: True if the cluster already uses the change.
+        in_force: True if the change is already in effect.
         """
         if kind is ChangeKind.KEY:
             self._drop_unused_keys(body)
@@ -158,9 +158,9 @@ class ActiveConfig:
         return None  # the key is sent outside the ring and may still arrive
 
     def _drop_unused_keys(self, body: bytes) -> None:
-        """Drop all unused keys except the proposed one, which `body` names.
+        """Drop all cluster keys that are newer than the current key, except the proposed key named by `body`.
 
-        Unused keys belong to rotations that failed or will be refused. They would block the proposed key.
+        These unused keys come from rotations that failed or will be refused. They would block the proposed key.
         """
         for key in self._keyring.live():
             if key.generation > self._keyring.current.generation and key_name(key) != body:
@@ -171,17 +171,21 @@ class ActiveConfig:
         self._last_generation = max(self._last_generation, generation)
 
     def describe_judged(self, body: bytes) -> tuple[int, frozenset[NodeId]]:
-        """Return the config_version and node ids of the text `body` if it was checked last; else 0 and no nodes."""
+        """Return the config_version and node ids of the configuration `body`.
+
+        Only the most recently checked configuration is cached. For any other, return 0 and an empty set.
+        """
         text, version, nodes = self._described
         return (version, nodes) if text == body else (0, frozenset())
 
     def check_edit(self, text: bytes, file: str, rename: bool = False) -> None:
-        """Check a configuration text that a user wants to activate. Raises ConfigRefused listing all problems.
+        """Check a configuration text that a user wants to activate.
 
         Unknown settings are errors, unless the active configuration contains them too.
 
-        file:   the file name for error messages.
-        rename: True if the caller moves the files of renamed nodes.
+        file:   the file name to show in error messages.
+        rename: True to allow renaming nodes. The caller must then move their files.
+        Raises ConfigRefused with a list of all problems.
         """
         active = self.config.transport.nodes
         if added := nodes_without_identity(text, self.config):
@@ -221,7 +225,7 @@ class ActiveConfig:
             return None
 
     def warnings(self, text: bytes) -> list[str]:
-        """Return the warnings about a text, except those that also apply to the active configuration."""
+        """Return the warnings for a configuration text, excluding any that the active configuration also has."""
         try:
             loaded = self._load(text, False)
         except ConfigError:
@@ -230,10 +234,10 @@ class ActiveConfig:
         return [line for line in (loaded.config.warnings if loaded else ()) if _sentence(line) not in known]
 
     def activate(self, body: bytes) -> tuple[LoadedConfig, ConfigDifference] | None:
-        """Activate the agreed text. Return None if it no longer lists this node.
+        """Activate the configuration that the members have agreed on. Return None if it does not list this node.
 
-        Raises Refused if the text can no longer be loaded, for example because host names cannot be resolved. In that
-        case, the node keeps its configuration.
+        Raises Refused if the configuration can no longer be loaded, for example because host names cannot be resolved.
+        The node then keeps its current configuration.
         """
         try:
             loaded = self._load(body, True)
@@ -253,9 +257,10 @@ class ActiveConfig:
             raise Refused("the previous key rotation has not finished: try again in a minute")
 
     def make_key(self, above: int) -> tuple[int, bytes]:
-        """Return the generation and the secret of a new key. Raises Refused.
+        """Create a new cluster key, and return its generation and its secret.
 
-        The generation is higher than `above` and all known ones.
+        The generation is higher than `above` and higher than every generation known to this node.
+        Raises Refused if the previous key has not been retired yet.
         """
         self.check_rotation()
         current = self._keyring.current.generation
@@ -264,11 +269,11 @@ class ActiveConfig:
         return self._last_generation, new_secret(self._last_generation, self._entropy)
 
     def key_name_of(self, generation: int) -> bytes:
-        """Return the name (see `key_name`) under which members vote on this generation's key, which must be live."""
+        """Return the name (see `key_name`) of the cluster key with this generation. The key must not be retired."""
         return next(key_name(key) for key in self._keyring.live() if key.generation == generation)
 
     def drop_key(self, name: bytes) -> None:
-        """Drop the key with this name, unless it is in use."""
+        """Drop the cluster key with this name, unless this node has already switched to it."""
         for key in self._keyring.live():
             if key.generation > self._keyring.current.generation and key_name(key) == name:
                 self._drop_key(key.generation)
@@ -285,14 +290,14 @@ class ActiveConfig:
         return [key.generation for key in self._keyring.live() if key.generation < current]
 
     def retire_old_keys(self) -> list[int]:
-        """Retire the live keys before the current one. Return their generations."""
+        """Retire all cluster keys that are older than the current one. Return their generations."""
         old = self.old_keys
         for generation in old:
             self._keyring.drop(generation)
         return old
 
     def agreed_generation(self, body: bytes) -> int:
-        """Return the generation of an agreed key.
+        """Return the generation of the cluster key that the members have agreed on. `body` is the key's name.
 
         Raises BadArgument if the name is too short, and Refused if this node does not have the key.
         """
@@ -304,10 +309,13 @@ class ActiveConfig:
 
 
 def _sentence(warning: str) -> str:
-    """Return a warning without its FILE:LINE."""
+    """Return a configuration warning without its "FILE:LINE: " prefix."""
     return re.sub(r"^.*?:[0-9]+: ", "", warning)
 
 
 def key_name(key: ClusterKey) -> bytes:
-    """Return a key's generation and fingerprint. The fingerprint distinguishes two secrets of the same generation."""
+    """Return the name of a cluster key, which consists of its generation and its fingerprint.
+
+    The fingerprint distinguishes two keys of the same generation.
+    """
     return key.generation.to_bytes(8, "big") + key.fingerprint.encode()

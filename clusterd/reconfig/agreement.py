@@ -1,16 +1,17 @@
 """Changes the configuration of a running cluster on all members or on none, at the same position in the message order.
 
 The initiator multicasts the new configuration text or the name of a new cluster key. Each member checks the same bytes
-and multicasts its vote; a member without quorum votes no. All members apply the change when the last `yes` is
-delivered. The first `no`, or a vote still missing after ten seconds, aborts the change, and the initiator reports the
-reasons to its caller. Before voting yes, a member stores the configuration on disk (prepared.py). The change therefore
-survives a crash or a membership change at that moment.
+and multicasts its vote; a member without quorum votes no. All members apply the change when the last yes vote is
+delivered. The change is aborted by the first no vote, or if a vote is still missing after ten seconds. The initiator
+then reports the reasons to its caller. Before voting yes, a member stores the configuration on disk (prepared.py). The
+change therefore survives a crash or a membership change during the vote.
 
-A member that was absent gets the active configuration at the barrier. All members report their versions, and the
-lowest-numbered member with the active version sends its text. After applying a removal, each member immediately reports
-which cluster keys the removed node may hold (OUTSIDE). All members repeat this report at each barrier.
+A member that was absent catches up at the synchronization barrier, where the members of a new ring exchange state. All
+members report their configuration versions, and the lowest-numbered member with the active version sends its text.
+After a node is removed, each member immediately reports which cluster keys that node may hold (the OUTSIDE message).
+All members repeat this report at each barrier.
 
-A node whose disk was replaced has lost its record of agreed changes, but still counts for quorum. New changes are
+A node whose disk was replaced has lost its record of agreed changes, but still counts toward quorum. New changes are
 therefore refused while the store reports that an absent node or a lost disk may have newer writes.
 
 The barrier also resolves interrupted changes (member_report.py). If any member has applied the change, all members
@@ -52,7 +53,7 @@ _PROPOSE, _VERDICT, _ABORT, _INFORM, _OUTSIDE, _EXCLUSION = 1, 2, 3, 4, 5, 8
 
 
 class ChangeKind(IntEnum):
-    """A kind of change.
+    """The kind of a proposed change, which determines what the body of the proposal contains.
 
     CONFIG: the body is the text of corosync.conf.
     KEY:    the body is the name of a cluster key.
@@ -90,17 +91,19 @@ class ChangeConcluded:
 
 @dataclass(frozen=True, slots=True)
 class KeysOutside:
-    """A report that a removed node may hold the cluster keys up to this generation."""
+    """A report that a removed node may hold cluster keys up to and including `generation`."""
 
     generation: int
 
 
 @dataclass(frozen=True, slots=True)
 class ExclusionTimes:
-    """The shortest and longest time, in seconds, after which any member may exclude a silent node from the ring.
+    """The range of the members' exclusion times, in seconds.
 
-    shortest: the upper limit for the lifetime of a quorum verdict.
-    longest:  infinity if some member's time is unknown.
+    A member's exclusion time is the time after which it may exclude an unresponsive node from the ring.
+
+    shortest: the shortest of these times. A quorum verdict must not stay valid for longer than this.
+    longest:  the longest of these times; infinity if any member's time is unknown.
     """
 
     shortest: float
@@ -109,7 +112,10 @@ class ExclusionTimes:
 
 @dataclass(frozen=True, slots=True)
 class ReformRing:
-    """A request to form a new ring, because older versions report their exclusion time only when a ring forms."""
+    """A request to form a new ring, so that members running older versions report their exclusion timeout.
+
+    Those versions report the timeout only when a ring forms.
+    """
 
 
 @dataclass(slots=True)
@@ -135,9 +141,9 @@ AgreementEvent = ApplyChange | ChangeConcluded | Multicast | KeysOutside | Exclu
 
 
 class Agreement:
-    """Runs the agreement protocol. The cluster makes only one change at a time.
+    """Runs the protocol by which the members agree on configuration and key changes, one change at a time.
 
-    Invariant: the members of a pending change are those of the current ring.
+    Invariant: the nodes that vote on a pending change are the members of the current ring.
     """
 
     def __init__(
@@ -186,9 +192,10 @@ class Agreement:
         self.malformed = 0
 
     def propose(self, kind: ChangeKind, body: bytes) -> bytes:
-        """Propose a change. Return its id; a ChangeConcluded event follows.
+        """Propose a change to all members, and return its id. A ChangeConcluded event later reports the outcome.
 
-        Raises ConfigRefused with this node's objections, and Refused if the body is too long or a change is pending.
+        Raises ConfigRefused, with the reasons, if this node objects to the change.
+        Raises Refused if `body` is too long or another change is pending.
         """
         if len(body) > MAX_TEXT:
             raise Refused(f"configuration too large: {len(body)} bytes (maximum {MAX_TEXT})")
@@ -225,9 +232,9 @@ class Agreement:
             raise Refused(_newer_elsewhere(self._missing))
 
     def on_configuration(self, members: tuple[NodeId, ...], ring: RingId = NO_RING) -> None:
-        """Conclude any pending change, because the membership has changed.
+        """Abort any pending change, because the membership has changed.
 
-        The change has no effect here, but a member that left may have received the last vote and applied it.
+        The outcome is reported as unknown. This node has not applied the change, but a departed member may have.
         """
         change, self._change = self._change, None
         self._expected_sender = self._unjudged = None
@@ -275,7 +282,7 @@ class Agreement:
             self.malformed += 1
 
     def judge_again(self) -> None:
-        """Recheck the pending change. Call this when the reason for postponing the vote may no longer apply."""
+        """Check the pending change again. Call this whenever a postponed vote may have become possible."""
         change = self._change
         if change is not None and not change.answered:
             self._judge_and_vote(change)
@@ -285,9 +292,11 @@ class Agreement:
     def on_verdict(self, quorate: bool, missing: str | None = "") -> None:
         """Record whether this node has quorum. If it does, propose any interrupted change again.
 
-        missing: why an absent node or a lost disk may have a newer configuration than all members; "" if none can, None
-                 if that is not known yet. Nodes with replaced disks count for quorum, but have lost their records of
-                 agreed changes. The store determines whether enough of the other disks are present.
+        Quorum alone does not prove that the members have the newest configuration. A node with a replaced disk still
+        votes, but has lost its records. The store therefore determines whether enough intact disks are present.
+
+        missing: the reason why an absent node or a lost disk may have a newer configuration. It is "" if no newer
+                 configuration can exist, and None if that is not known yet.
         """
         self.was_quorate, self._missing = quorate, missing
         if self._is_decisive and self._restarted:
@@ -318,7 +327,7 @@ class Agreement:
 
     @property
     def _is_decisive(self) -> bool:
-        """True if no node can have a newer configuration than the members, apart from changes in doubt."""
+        """True if this ring has quorum and its members know of every configuration change that may have been made."""
         return self.was_quorate and self._missing == ""
 
     @property
@@ -327,9 +336,10 @@ class Agreement:
         return self._is_decisive and self.version == self._latest
 
     def least_accepted(self) -> int | None:
-        """Return the lowest configuration version to accept from a node outside the ring, or None to accept none.
+        """Return the lowest configuration version that this node would accept from a node outside the ring.
 
-        With quorum, this node accepts a change only if it has agreed to the change and does not know the outcome.
+        Return None if it would accept no version, which is the normal case for a node with quorum. The exception is
+        a node that has voted for a change and does not know the outcome.
         """
         doubtful = self._doubts.highest_version(self.version)
         return None if self._is_decisive and not doubtful else max(self.version + 1, doubtful)
@@ -349,9 +359,9 @@ class Agreement:
         self._multicast(_OUTSIDE, Writer().u64(self.outside).done())
 
     def set_exclusion(self, seconds: float, now: float) -> None:
-        """Set the time after which this node may exclude a silent node, and report it to the other members.
+        """Set how soon this node may exclude an unresponsive node, and report that time to the other members.
 
-        The members limit the lifetime of their quorum verdicts accordingly.
+        The members use this time to limit how long their quorum verdicts stay valid.
         """
         self.exclusion = seconds
         if self._members and seconds != self._reported_exclusion:
@@ -412,7 +422,10 @@ class Agreement:
         return frozenset(node for node, report in reports.items() if report.version == version)
 
     def is_ahead(self, blobs: dict[NodeId, bytes]) -> bool:
-        """Return True if this node's version is newer than the active one, so the other members missed a change."""
+        """Return True if the other members missed a change: this node's configuration is newer than theirs.
+
+        The version is compared with the cluster's active version, as determined from the barrier reports `blobs`.
+        """
         return self.version > member_report.active_version(self.decode_reports(blobs))[0]
 
     def store_levels(self, blobs: dict[NodeId, bytes]) -> dict[NodeId, int]:
@@ -420,11 +433,17 @@ class Agreement:
         return {node: report.level for node, report in self.decode_reports(blobs).items()}
 
     def newest_outside(self, blobs: dict[NodeId, bytes]) -> int:
-        """Return the newest cluster key that a removed node may hold, as reported by the members; 0 for none."""
+        """Return the newest key generation that a removed node may hold, according to the members' reports.
+
+        Return 0 if no member reports one.
+        """
         return max([report.outside for report in self.decode_reports(blobs).values()], default=0)
 
     def sync_activate(self, blobs: dict[NodeId, bytes]) -> None:
-        """Compare versions, send the active text to members with an older version, and resolve changes in doubt."""
+        """Compare the members' configuration versions, and send the active text to members that are behind.
+
+        Also resolve the changes that this node voted for without learning the outcome.
+        """
         reports = self.decode_reports(blobs)
         if self._me not in reports:
             return
@@ -449,9 +468,9 @@ class Agreement:
             self._log.warning(f"config: version {version} differs between {names}: raise config_version")
 
     def propose_active(self) -> None:
-        """Propose this node's configuration to the members that missed the change to it.
+        """Propose this node's configuration again, for the members that missed the change.
 
-        Do nothing if the configuration came from editing the file rather than from an agreed change.
+        Do nothing if the configuration was edited by hand rather than agreed by the cluster.
         """
         self._doubts.unfinished = self._doubts.unfinished or self._prepared.find(self.text)
         self._propose_again()
@@ -526,7 +545,10 @@ class Agreement:
             self._vote(change, reasons)
 
     def _record(self, change: _Change) -> bool:
-        """Record the change on disk; the vote follows after the write. Return False if the change removes this node."""
+        """Request a write of `change` to disk. This node votes for the change once the write has completed.
+
+        Return False and write nothing if the change removes this node.
+        """
         change.version, listed = self._describe(change.body)
         if self._me not in listed:
             return False
@@ -537,7 +559,10 @@ class Agreement:
         return True
 
     def _write_records(self) -> int:
-        """Request a write of the agreed changes. Return its receipt, which is negative, unlike the ring's receipts."""
+        """Request a write of the changes that this node has agreed to. Return the receipt for the write.
+
+        Receipts are negative, so that they cannot collide with those of the Totem ring.
+        """
         self._receipt -= 1
         self.events.append(Persist(self._receipt, NAME, self._prepared.encode()))
         return self._receipt

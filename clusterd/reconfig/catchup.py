@@ -1,15 +1,18 @@
 """Sends the active configuration to nodes whose own configuration is too old to join the ring.
 
-Members usually get a newer configuration at the synchronization barrier (agreement.py). But a node that was off when a
-new node was added has no keys for the new node and ignores its messages. As a result, no ring can contain both nodes.
+Members usually get a newer configuration at the synchronization barrier (agreement.py). But a node that was down when
+another node was added has no keys for the new node and ignores its messages. No ring can then contain both nodes.
 Therefore, every node offers its configuration to nodes in its nodelist that are reachable but stay outside its ring.
-These messages are sent over the session between the two nodes:
+The exchange uses the session between the two nodes:
 
-    OFFER(version), repeated -> WANT(version) -> PIECE(version, count, index, bytes), for each part of the text
+    OFFER(version):                      the sender repeatedly announces its configuration version.
+    WANT(version):                       the receiver requests that version.
+    PIECE(version, count, index, bytes): the sender transmits the text in `count` pieces.
 
-Nodes with quorum make offers first. Nodes without quorum follow a little later. They must make offers too, because with
-wait_for_all, no node has quorum until the absent node has joined. A node accepts only a higher version, and only if it
-has no quorum or an agreed change is in doubt (in_doubt.py). Lost parts are requested again at the next offer.
+Nodes with quorum make offers first, and nodes without quorum follow a little later. Their offers are needed because,
+with wait_for_all, no node has quorum until the absent node has joined. A node accepts only a higher version. It must
+also lack quorum, or have voted for a change whose outcome is unknown (in_doubt.py). Lost pieces are requested again at
+the next offer.
 
 This is a core as described in transport/core.py. It assembles only one configuration at a time, with a maximum size of
 256 KiB.
@@ -61,7 +64,7 @@ class TextReceived:
 class _Incoming:
     """A configuration text that is being received.
 
-    heard: when it was last offered.
+    heard: the time at which the sender last offered this configuration.
     """
 
     sender: NodeId
@@ -71,9 +74,9 @@ class _Incoming:
 
 
 class ConfigCatchup:
-    """Offers, requests and receives configurations.
+    """Offers configurations to nodes outside the ring, and requests and receives newer ones from them.
 
-    Invariant: an offer is scheduled while a reachable listed node is outside the ring.
+    Invariant: an offer is scheduled as long as any node in the nodelist is reachable but outside the ring.
     """
 
     def __init__(self) -> None:
@@ -104,7 +107,7 @@ class ConfigCatchup:
                 self._send(node, Writer().u8(FIRST_BYTE).u8(_OFFER).u64(version).done())
 
     def receive(self, sender: NodeId, payload: bytes, now: float, version: int, text: bytes, least: int | None) -> None:
-        """Handle a message.
+        """Handle a catch-up message: an offer, a request, or a piece of a configuration.
 
         version, text: this node's active configuration.
         least:         the lowest version that this node would accept; None if it accepts none.
@@ -133,9 +136,9 @@ class ConfigCatchup:
     # -- implementation --------------------------------------------------------------------------------------
 
     def _may_request(self, sender: NodeId, version: int, now: float) -> bool:
-        """Return True if the text should be requested from this sender.
+        """Return True if the configuration should be requested from `sender`.
 
-        If the current sender has missed two offers, another sender may replace it.
+        Only one sender is used at a time. Another one takes over if the first has been silent for two offer intervals.
         """
         coming = self._coming
         if coming is None or now - coming.heard > 2 * INTERVAL:

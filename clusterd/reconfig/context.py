@@ -18,11 +18,12 @@ from transport.service import Multicast
 
 @dataclass(slots=True)
 class NodeContext:
-    """Holds the objects that the modules in clusterd/reconfig/ share. transport/totem/context.py is the ring's
-    equivalent.
+    """Holds the objects that the modules in clusterd/reconfig/ share.
+
+    transport/totem/context.py serves the same purpose for the ring.
 
     me:            this node's id.
-    active_config: the active configuration, and the checks for the next one.
+    active_config: holds the active configuration and checks proposed ones.
     events:        messages for the ring and events for the daemon, in order.
     """
 

@@ -1,11 +1,11 @@
 """Drains nodes before they are removed from the cluster.
 
-A removal needs a vote from every member. A node being removed refuses new writes. It votes once its pending writes are
-committed and the other nodes hold its data. The remaining members vote afterwards, so the removed node does not need to
-receive the last vote. After DRAIN_TIMEOUT seconds, every member votes regardless, so a hung disk cannot block it.
+A removal needs a vote from every member. The departing node refuses new writes. It votes once its pending writes are
+committed and the other nodes hold its data. The remaining members vote after it, so the departing node does not need to
+receive the last vote. After DRAIN_TIMEOUT seconds, every member votes anyway, so a hung disk cannot block the removal.
 
-Without draining, the removed node would never receive the outcome of its pending writes, because its keys become
-invalid. Moreover, in a two-node cluster, the remaining node could not change the voter set alone
+Without draining, the departing node would never receive the outcome of its pending writes, because its keys become
+invalid. Also, in a two-node cluster, the remaining node could not change the store's set of voters on its own
 (cfs/replication/voters.py).
 """
 
@@ -21,13 +21,16 @@ DRAIN_TIMEOUT = 2.0
 
 
 class Drain:
-    """Tracks the removal in progress.
+    """Tracks the draining of nodes while their removal from the cluster is pending.
 
-    removal: the proposed configuration text; empty if no removal is in progress.
+    removal: the proposed configuration text that removes the nodes; empty if no removal is pending.
     """
 
     def __init__(self, me: NodeId, replica: Replica, votes: Callable[[], dict[NodeId, int]]) -> None:
-        """Start with no removal. `votes` returns the votes in the active configuration, by node id."""
+        """Start with no removal pending.
+
+        votes: returns each node's votes in the active configuration, by node id.
+        """
         self._me = me
         self._replica = replica
         self._votes = votes
@@ -37,9 +40,10 @@ class Drain:
         self.removal = b""
 
     def start(self, removal: bytes, listed: Collection[NodeId], now: float) -> None:
-        """Start draining the nodes that the proposed text no longer lists.
+        """Start draining the nodes that a proposed configuration removes.
 
-        listed: the nodes that the text still lists.
+        removal: the text of the proposed configuration.
+        listed:  the nodes that remain in that configuration.
         """
         if removal == self.removal:
             return
@@ -68,9 +72,9 @@ class Drain:
         return pending is None and self._me not in force.votes and not self._replica.has_pending
 
     def update(self, under_way: bytes, now: float) -> None:
-        """Stop draining if the removal is no longer pending, unless this node has been removed.
+        """Stop draining if the removal is no longer pending. If this node has been removed, do nothing.
 
-        under_way: the text of the pending change; empty if there is none.
+        under_way: the text of the pending configuration change; empty if there is none.
         """
         if self.removal and self.removal != under_way and not self._gone:
             self.removal = b""

@@ -12,7 +12,10 @@ from transport.events import Persist
 
 @dataclass(frozen=True, slots=True)
 class TrialStarted:
-    """Reports that a new configuration is on trial. It is kept if all members confirm it within `window` seconds."""
+    """Reports that the trial period of a new configuration has started.
+
+    The configuration is kept if all members confirm it within `window` seconds.
+    """
 
     version: int
     window: int
@@ -20,16 +23,16 @@ class TrialStarted:
 
 @dataclass(frozen=True, slots=True)
 class TrialEnded:
-    """Reports the end of a configuration's trial (trial.py).
+    """Reports whether configuration `version` was kept at the end of its trial period (trial.py).
 
-    kept:    True if all members have confirmed `version`. Then `reasons`, `now`, `back`, `before` and `seconds` are
-             unset.
-    now:     the version that is active instead of `version`.
-    back:    True if the change was rolled back to the text of version `before`.
+    kept:    True if all members have confirmed the configuration. The fields `reasons`, `now`, `back`, `before` and
+             `seconds` are set only if `kept` is False.
+    now:     the version that has replaced `version`.
+    back:    True if the configuration was rolled back to the content of version `before`.
     reasons: why the change was not confirmed.
     seconds: how long the trial took.
-    changed: the settings that `version` changed; unknown after a restart during the trial.
-    date:    when the trial ended, in seconds since 1970.
+    changed: the settings that `version` changed; unknown if this node restarted during the trial.
+    date:    the Unix time at which the trial ended.
     """
 
     version: int

@@ -1,6 +1,6 @@
-"""Tracks changes that this node has agreed to but whose outcome is unknown (prepared.py).
+"""Tracks the changes in doubt: this node has agreed to them, but does not know their outcome (prepared.py).
 
-While a change is in doubt, it restricts which configurations this node accepts.
+Such changes restrict which configurations this node accepts.
 """
 
 from __future__ import annotations
@@ -14,10 +14,11 @@ from transport.ids import NodeId
 
 
 class InDoubtChanges:
-    """Tracks the changes in doubt. In all methods, `version` is the active configuration's version, and `members` are
-    the ring's members.
+    """Tracks the changes *in doubt*: those that this node voted for without learning the outcome.
 
-    Invariant: an `unfinished` change is in doubt, and all nodes that agreed to it have passed the last barrier.
+    In all methods, `version` is the version of the active configuration, and `members` are the ring's members.
+
+    Invariant: if `unfinished` is set, that change is in doubt, and all nodes that agreed to it are in the current ring.
     """
 
     def __init__(self, me: NodeId, name_of: Callable[[NodeId], str], prepared: PreparedChanges, log: Log) -> None:
@@ -31,19 +32,25 @@ class InDoubtChanges:
         """The change that this node must propose again once it has quorum."""
 
     def reset(self) -> None:
-        """Reset for a new ring, whose members have not reported yet."""
+        """Reset the per-ring state when a new ring forms, before its members have sent their reports."""
         self._open, self.unfinished = (), None
 
     def contains(self, text: bytes, version: int) -> bool:
-        """Return True if the change to this text is in doubt."""
+        """Return True if this node voted for the configuration `text` and does not know the outcome."""
         return any(change.text == text for change in self._prepared.in_doubt(version))
 
     def highest_version(self, version: int) -> int:
-        """Return the highest version in doubt, or 0. No lower version may be accepted from other nodes."""
+        """Return the highest version among the changes with an unknown outcome, or 0 if there are none.
+
+        This node must not accept a lower version from other nodes.
+        """
         return max((change.version for change in self._prepared.in_doubt(version)), default=0)
 
     def objection(self, text: bytes, wanted: int, version: int, members: tuple[NodeId, ...]) -> str:
-        """Return why a text with version `wanted` cannot be accepted now, or ""."""
+        """Return the reason why the changes in doubt block the configuration `text`, or "" if they do not.
+
+        wanted: the configuration version of `text`.
+        """
         doubtful = self._prepared.in_doubt(version)
         for change in doubtful:
             if change.text != text and change.version >= wanted:
@@ -79,9 +86,9 @@ class InDoubtChanges:
         return changed
 
     def drop_refused(self, text: bytes) -> bool:
-        """Drop a change that a member has refused, if all nodes that agreed to it are members.
+        """Drop the record of the in-doubt change to `text`, because a member has refused that change.
 
-        Return True if the state file must be saved.
+        Do so only if all nodes that agreed to the change are in the ring. Return True if the state file must be saved.
         """
         dropped = [self._prepared.drop(change.change_id) for change in self._open if change.text == text]
         return any(dropped)

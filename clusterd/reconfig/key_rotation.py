@@ -52,7 +52,10 @@ class KeyRotation:
         self.retire_after = DROP_OLD_KEY
 
     def start(self, now: float) -> bytes:
-        """Create a key and propose it. Return the change id. A ChangeConcluded event follows. Raises Refused."""
+        """Create a new cluster key, propose it to the members, and return the id of the change.
+
+        A ChangeConcluded event later reports the outcome. Raises Refused if a rotation cannot start now.
+        """
         self._agreement.require_idle()  # check this first, because adding the key sends it to all nodes
         self._agreement.require_newest()
         generation, secret = self._active_config.make_key(self.outside)
@@ -73,14 +76,17 @@ class KeyRotation:
             self._report(f"cluster key generation {int.from_bytes(name[:8], 'big')} dropped: {event.reasons[0]}")
 
     def apply(self, body: bytes, initiator: str, now: float) -> None:
-        """Switch to the key that all members have agreed on. Raises Refused and BadArgument."""
+        """Switch to the cluster key that all members have agreed on. `body` is the key's name.
+
+        Raises BadArgument if the name is too short, and Refused if this node does not have the key.
+        """
         generation = self._active_config.agreed_generation(body)
         self._security.use_cluster_key(generation, now)
         self.schedule(now)
         self._report(f"cluster key generation {generation} in use, created by {initiator}")
 
     def schedule(self, now: float) -> None:
-        """Schedule the retirement of replaced keys, and the replacement of a key that a removed node may hold.
+        """Schedule the retirement of old keys, and schedule a rotation if a removed node may hold the current key.
 
         Call this after every change to the keys or the removal records.
         """
@@ -90,7 +96,10 @@ class KeyRotation:
             self._try_at = now + AFTER_REMOVAL
 
     def on_key_outside(self, generation: int, now: float) -> None:
-        """Handle a report that a removed node may hold this key generation. Ignore a generation far in the future."""
+        """Handle a report that a removed node may hold the cluster key of this generation.
+
+        Ignore the report if the generation is more than MAX_GENERATION_JUMP ahead of the current one.
+        """
         if generation > self._security.current_key.generation + MAX_GENERATION_JUMP:
             return
         self._reported = max(self._reported, generation)
@@ -113,10 +122,10 @@ class KeyRotation:
         return earliest(self._drop_at, self._try_at)
 
     def handle_timeout(self, now: float, ours: bool) -> None:
-        """Retire old keys, and start a rotation if necessary.
+        """Retire old cluster keys, and start a rotation if a removed node may hold the current key.
 
-        ours: True if this node may start a rotation: it is the lowest-numbered member and has quorum, and all members
-              are listed.
+        ours: True if this node may start a rotation. This requires that it is the lowest-numbered member, that it has
+              quorum, and that all members are in the nodelist.
         """
         if self._drop_at is not None and now >= self._drop_at:
             self._drop_at = None

@@ -1,8 +1,15 @@
-"""Encodes and evaluates the configuration reports that members exchange at the barrier.
+"""Encodes and evaluates the configuration reports that members exchange at the synchronization barrier.
 
-Encoding, big-endian: u8 version 1, u64 config_version, u8 was active, 32 bytes digest of the text, u32 exclusion time
-in milliseconds, u64 cluster key generation. Newer versions add: u64 since, u8 count, and for each change in doubt
-(prepared.py) 16 bytes id, u64 config_version, 32 bytes digest; then u8 level of the store; then u8 state of the trial.
+A report is big-endian (see MemberReport for the meaning of the fields):
+
+    u8 format version (1), u64 config_version, u8 `was_active`, 32-byte digest of the configuration text,
+    u32 exclusion time in milliseconds, u64 cluster key generation
+
+Newer versions of clusterd append:
+
+    u64 `since`, u8 number of changes in doubt (prepared.py)
+    for each of these changes: 16-byte id, u64 config_version, 32-byte digest
+    u8 store level, u8 trial state
 """
 
 from __future__ import annotations
@@ -21,16 +28,16 @@ VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class MemberReport:
-    """A member's report.
+    """The configuration state that a member reports at the synchronization barrier.
 
-    was_active: True if the member had quorum with this configuration, and the cluster used it.
-    exclusion: seconds after which the member may exclude a silent node.
-    outside:   the newest cluster key that a removed node may hold.
-    records:   True if the member records agreed changes on disk (see prepared.py).
-    since:     number of the first ring that these records cover.
-    held:      change id -> (version, digest) of each change in doubt.
-    level:     the highest store level that the member supports (cfs/limits.py).
-    trial:     state of the member's trial; None if its clusterd does not support trials.
+    was_active: True if the member had quorum, and its configuration was the cluster's active one.
+    exclusion:  seconds after which the member may exclude an unresponsive node.
+    outside:    the newest cluster key generation that a removed node may hold.
+    records:    True if the member records agreed changes on disk (see prepared.py).
+    since:      the sequence number of the first ring that these records cover.
+    held:       change id -> (version, digest) of each change that the member voted for without learning the outcome.
+    level:      the highest store level that the member supports (cfs/limits.py).
+    trial:      the state of the member's configuration trial; None if its clusterd does not support trials.
     """
 
     version: int
@@ -66,7 +73,10 @@ def encode(
 
 
 def decode(blob: bytes) -> MemberReport | None:
-    """Decode a report. Return None if the encoding is unknown. Additional fields are ignored. Raises WireError."""
+    """Decode a member's report, ignoring any additional fields.
+
+    Return None if the format version is unknown. Raises WireError if the report is malformed.
+    """
     reader = Reader(blob)
     if reader.u8() != VERSION:
         return None
@@ -84,8 +94,9 @@ def decode(blob: bytes) -> MemberReport | None:
 def active_version(reports: Mapping[NodeId, MemberReport]) -> tuple[int, list[NodeId]]:
     """Return the cluster's active configuration version, and the members that have it.
 
-    This is the newest version that a member used with quorum or, if no member had quorum, the newest of all. An even
-    newer version takes precedence if one of these members has agreed to it and any member has applied it.
+    The members whose configuration was active with quorum decide; if there are none, all members decide. The active
+    version is normally the newest one among the deciding members. An even newer version takes precedence if a deciding
+    member voted for it and any member already runs it.
     """
     acting = {node: report for node, report in reports.items() if report.was_active} or reports
     version = max((report.version for report in acting.values()), default=0)
@@ -98,7 +109,7 @@ def active_version(reports: Mapping[NodeId, MemberReport]) -> tuple[int, list[No
 
 
 def was_refused(change: PreparedChange, reports: Mapping[NodeId, MemberReport]) -> bool:
-    """Return True if no node can have applied the change, because a member that had to agree did not."""
+    """Return True if a member whose vote was required never agreed to the change, so no node can have applied it."""
     for node in change.holders:
         report = reports.get(node)
         if report is None or change.change_id in report.held or report.version >= change.version:
@@ -111,8 +122,8 @@ def was_refused(change: PreparedChange, reports: Mapping[NodeId, MemberReport]) 
 def next_proposer(change: PreparedChange, reports: Mapping[NodeId, MemberReport]) -> NodeId | None:
     """Return the node that must propose an interrupted change again: the lowest-numbered one that has recorded it.
 
-    Return None if any of the change's holders is absent, or if a member has this version or a newer one. Proposing the
-    change again is correct even if a node had applied it and has since lost its disk.
+    Return None if a node in `change.holders` is absent, or if a member already runs the change's version or a newer
+    one. Repeating the proposal is safe even if a node applied the change and has since lost its disk.
     """
     if not all(node in reports for node in change.holders):
         return None

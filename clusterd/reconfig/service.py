@@ -36,14 +36,17 @@ from transport.service import Multicast, Service
 
 
 class ReconfigService(Service):
-    """The service for the configuration channel. Its components are public; `advance` executes their requests."""
+    """Handles the ring's configuration channel.
+
+    The service's components are public attributes. They queue requests, which `advance` carries out.
+    """
 
     name = "config"
 
     def __init__(
         self, context: NodeContext, removals: RemovedNodes, prepared: PreparedChanges, trial: TrialRecord
     ) -> None:
-        """Create the service. `removals`, `prepared` and `trial` are the state that was read from files at startup."""
+        """Create the service. `removals`, `prepared` and `trial` were read from the state files at startup."""
         active_config = context.active_config
         self._me = context.me
         self._endpoint = context.endpoint
@@ -93,10 +96,10 @@ class ReconfigService(Service):
         self._endpoint.srp.extend_exclusion(self._previous_exclusion(), now)
 
     def _previous_exclusion(self) -> float:
-        """Return the longest exclusion time that the previous process may have reported, in seconds.
+        """Return the longest token timeout that this node may have used before its restart, in seconds.
 
-        That process may have ended right after the token timeout changed, or before the new configuration was on disk.
-        The file may also have been edited since then.
+        The configuration file is not a reliable source. The daemon may have stopped in the middle of a change, or the
+        file may have been edited since.
         """
         texts = self._prepared.texts
         if self.trial_coordinator.trial.is_open:
@@ -128,13 +131,13 @@ class ReconfigService(Service):
         self.trial_coordinator.update_paths(now)
 
     def sync_state(self) -> bytes:
-        """Return this node's version, keys and pending changes."""
+        """Return this node's report for the barrier: configuration version, key generation and changes in doubt."""
         return self.agreement.sync_state()
 
     def sync_process(self, states: dict[NodeId, bytes], now: float) -> None:
-        """Adapt the timers and the store to what all members support.
+        """Adapt the timers and the store's feature level to the values that the members have reported.
 
-        Also tell votequorum and `tree_copy` which members have the active version.
+        Also notify votequorum and `tree_copy` of which members have the active configuration.
         """
         self._set_exclusion_times(self.agreement.sync_exclusions(states), now)
         self._replica.set_levels(self.agreement.store_levels(states), now)
@@ -143,12 +146,15 @@ class ReconfigService(Service):
         self.tree_copy.set_holders(newest)
 
     def _set_exclusion_times(self, times: ExclusionTimes, now: float) -> None:
-        """Adapt the quorum lease, and all timers that renew it, to the members' exclusion times in one step."""
+        """Adapt the quorum lease and the timers that renew it to the members' exclusion times.
+
+        Both are changed in one step.
+        """
         self._votequorum.limit_exclusion(times.shortest, now)
         self._endpoint.set_exclusion_times(times.shortest, times.longest, now)
 
     def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
-        """Bring all members to the active version, then make them agree on the state of its trial."""
+        """Bring all members to the active configuration, then synchronize the state of its trial (trial.py)."""
         self.on_keys_outside(self.agreement.newest_outside(states), now)
         running = self.agreement.active_holders(states)
         self.agreement.sync_activate(states)
@@ -168,7 +174,7 @@ class ReconfigService(Service):
             self.agreement.judge_again()
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Handle a message. Any resulting changes take effect before the next message is handled."""
+        """Handle a configuration channel message. Any resulting changes take effect before the next message."""
         self._now = now
         if payload[1:2] and payload[1] in TRIALS:
             self.trial_coordinator.receive(sender, payload, now)
@@ -221,7 +227,7 @@ class ReconfigService(Service):
     # -- requests of the parts --------------------------------------------------------------------------------
 
     def advance(self, now: float) -> bool:
-        """Carry out the requests of all parts. Return True if there were any."""
+        """Process the pending work of this service's components. Return True if there was any."""
         moved = False
         if self.agreement.events:
             moved |= self.run_agreement(now)
@@ -237,7 +243,7 @@ class ReconfigService(Service):
 
     @property
     def follows_store(self) -> bool:
-        """True if `advance` has to be called after the store's last input."""
+        """True if this service is waiting on the store, so `advance` must be called after the store handles input."""
         return self.tree_copy.due or bool(self.draining.removal)
 
     def next_event(self) -> Multicast | ReconfigEvent | None:

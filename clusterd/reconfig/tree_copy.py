@@ -1,11 +1,14 @@
 """Keeps corosync.conf in the tree identical to the active configuration.
 
-The two differ after `clusterctl config reload`, or if the tree has no copy yet. They also differ if an older version of
-clusterd wrote the file. The same happens if a node requests a change through the tree (tree_requests.py) and fails
-before writing the file. In these cases, the file is written by the lowest-numbered member that has both the active
-configuration and the current store on disk. This member uses compare-and-set to avoid undoing a change that it has not
-seen. If the store would refuse the write, for example because the tree is full, the member proposes nothing and tries
-again after the next change.
+The file differs from the active configuration in these cases:
+- `clusterctl config reload` has activated a new configuration;
+- the tree has no copy yet;
+- an older version of clusterd wrote the file;
+- a node requested a change through the tree (tree_requests.py), but failed before writing the file.
+
+One member then writes the file: the lowest-numbered one that has both the active configuration and the current store
+on disk. It uses compare-and-set to avoid undoing a change that it has not seen. The store may be unable to accept the
+write, for example because the tree is full. The member then proposes nothing, and tries again after the next change.
 
 This module writes the file only if the store level is KEPT_FROM or higher.
 """
@@ -29,7 +32,7 @@ from transport.ids import NodeId
 
 
 class TreeCopy:
-    """Maintains the copy in the tree.
+    """Keeps the copy of corosync.conf in the tree up to date.
 
     due: True if `update` must be called, because the copy may be outdated or may have become writable.
     """
@@ -50,7 +53,7 @@ class TreeCopy:
         self.due = True
 
     def on_store_event(self, event: StoreEvent) -> bool:
-        """Handle a store event. Return True if it is the outcome of this object's own operation."""
+        """Handle a store event. Return True if it is the outcome of a write that `update` proposed."""
         if isinstance(event, TreeChanged):
             self.due |= bool(self._refusal) or any(
                 CONFIGURATION in (change.path, change.to) for change in event.changes
@@ -66,7 +69,10 @@ class TreeCopy:
         return False
 
     def update(self, now: float) -> bool:
-        """Write the copy if it differs and this node is responsible. Return True if an operation was proposed."""
+        """Write the active configuration to corosync.conf in the tree, if the file differs.
+
+        Only one member is responsible for this. Return True if this node proposed a write.
+        """
         self.due = False
         replica, config = self._replica, self._active_config.config
         state = replica.state
@@ -110,7 +116,7 @@ class TreeCopy:
         return True
 
     def _log_refusal(self, refusal: str) -> None:
-        """Log why the copy is outdated, once for each reason."""
+        """Log why corosync.conf in the tree cannot be updated, unless the reason is the same as last time."""
         if refusal != self._refusal:
             self._log.warning(f"config: cannot update {CONFIGURATION} in the tree: {refusal}")
         self._refusal = refusal

@@ -51,13 +51,15 @@ def _is_at(path: str) -> bool:
 
 
 def find_request(state: TreeState, operation: Operation, in_force: bytes | None) -> ConfigRequest | None:
-    """Return the request that an operation makes, or None if it does not change the configuration.
+    """Return the configuration change that a store operation requests, or None if it requests none.
 
-    in_force: the active text; None if it is unknown.
+    in_force: the text of the active configuration; None if it is unknown.
 
-    Raises the error that the store would raise for the operation. Also raises Denied if the operation would remove the
-    file, and ConfigRefused if the text is too long. Raises Conflict if the operation is based on a file that does not
-    contain the active text yet, because it would undo the latest change.
+    Raises:
+    - any error that the store would raise for the operation;
+    - Denied if the operation would remove corosync.conf;
+    - ConfigRefused if the new text is too long;
+    - Conflict if the operation is based on an outdated corosync.conf, and so would undo the latest change.
     """
     before = state.get(CONFIGURATION)
     result, after = state.dry_run(operation, CONFIGURATION)
@@ -127,9 +129,10 @@ def _operation_after(state: TreeState, operation: Operation, text: bytes) -> Ope
 
 
 def _part(part: Operation, text: bytes, revision: int | None) -> Operation:
-    """Return an operation, or one part of a transaction, adapted to the agreed text.
+    """Return `part`, adjusted so that it succeeds even if corosync.conf already contains `text`.
 
-    revision: the required revision of a renamed file.
+    part:     an operation, or one step of a transaction.
+    revision: the required revision of the source file, if `part` renames a file to corosync.conf.
     """
     if part.kind in (Kind.PUT, Kind.WRITE) and part.path == CONFIGURATION:
         return replace(part, kind=Kind.PUT, data=text, offset=0, flags=Flag.NONE, condition=None)

@@ -1,26 +1,28 @@
 """Rolls back a configuration change unless all members confirm it in time.
 
-A new configuration becomes active immediately (agreement.py) and is then on trial. It is *kept* once every previous
-member is back, every new link is up, and every link that was up before is up again. Otherwise, after the deadline, the
-members return to the previous text, under a new version number.
+A new configuration becomes active immediately (agreement.py), and its trial period begins. Each member checks that all
+previous members are back, and that all new links and all previously working links are up.
 
-    everything up for STEADY seconds -> FINE from every member -> stored on disk -> AGREED from all members -> kept
-    deadline passed without all FINE -> one member proposes the previous text -> agreed like any other change
+1. Once this has been true for STEADY seconds, the member confirms the change by sending FINE.
+2. When all members have sent FINE, each member records that fact on disk and then sends AGREED.
+3. When all members have sent AGREED, the change is *kept*: it becomes permanent.
 
-A change cannot be both kept and rolled back. Before a node keeps it, all members of a quorate ring have recorded on
-disk that every member sent FINE. If a member's disk fails, the other members' records suffice, provided that these
-members have a quorum by themselves. Every later quorate ring contains a node with such a record, and keeps the change
-too. A rollback is proposed only after the deadline, when nodes no longer send FINE, and only in a ring without such a
-record. The rollback itself is an ordinary agreement, in which votes are counted according to the active text. So a
-trial adds no new way to activate a configuration, and no way for two partitions to be quorate (quorum/overlap.py checks
-both steps).
+If a FINE is still missing at the deadline, one member proposes the previous text under a new version number. The
+members vote on this rollback as on any other change.
 
-The new text may prevent the nodes from reaching each other. Therefore, after the deadline, a node without quorum
-alternates between the links of the previous text and those of the new one until it has quorum (`SwitchLinks`). A switch
-changes only the node's addresses. The intervals are measured from the deadline, so all nodes switch at the same time.
+A change cannot be both kept and rolled back. A node keeps it only after all members of a quorate ring have written the
+record of step 2. If a member's disk fails, the other members' records suffice, provided that these members have quorum
+on their own. Every later quorate ring therefore contains a node with such a record, and keeps the change too. A
+rollback is proposed only after the deadline, when nodes no longer send FINE, and only in a ring without such a record.
+Votes on the rollback are counted according to the active configuration. A trial thus adds no new way to activate a
+configuration, and no way for two partitions to be quorate. quorum/overlap.py checks both the change and its rollback.
 
-The messages WORD and TRIAL (docs/internals/wire-protocol.md) use the configuration channel. This is a core as described
-in transport/core.py.
+The new configuration may prevent the nodes from reaching each other. After the deadline, a node without quorum
+therefore alternates between the previous links and the new links until it has quorum (`SwitchLinks`). A switch changes
+only the node's addresses. The intervals are measured from the deadline, so all nodes switch at the same time.
+
+Trials use the message kinds WORD and TRIAL on the configuration channel (docs/internals/wire-protocol.md). This is a
+core as described in transport/core.py.
 """
 
 from __future__ import annotations
@@ -92,12 +94,12 @@ class Trial:
         of: bytes,
         date: Callable[[], int],
     ) -> None:
-        """Create the tracker from the saved state.
+        """Restore the trial from its saved state.
 
-        votes:  returns the votes in the active configuration, by node id.
-        record: the state saved by the previous process.
-        of:     SHA-256 of the active configuration's text.
-        date:   returns seconds since 1970.
+        votes:  returns each node's votes in the active configuration, by node id.
+        record: the trial state that was saved before the daemon restarted.
+        of:     the SHA-256 of the active configuration's text.
+        date:   returns the Unix time in seconds.
         """
         self._me = me
         self._name_of = name_of
@@ -139,11 +141,14 @@ class Trial:
 
     @property
     def waits_for_disk(self) -> bool:
-        """True if all members have confirmed the change, ruling out a rollback, but one cannot record this on disk."""
+        """True if all members have confirmed the change, but some member cannot record that on disk.
+
+        The change can no longer be rolled back in this state.
+        """
         return self.record.state is TrialState.AGREED and bool(self._unstored)
 
     def resume(self, steady: float, now: float) -> None:
-        """Resume the trial of the previous process, if there was one."""
+        """Resume the trial that was in progress before the daemon restarted, if there was one."""
         self._steady = steady
         self.deadline = now + max(0, min(self.record.until - self._date(), self.record.window))
         self._lost_at = now
@@ -152,13 +157,13 @@ class Trial:
     def start(
         self, previous: bytes, window: int, members: tuple[NodeId, ...], wanted: Set[Path], steady: float, now: float
     ) -> None:
-        """Start the trial of the text that has just become active.
+        """Start the trial of the configuration that has just become active.
 
-        previous: the text to roll back to.
+        previous: the configuration text to roll back to.
         window:   seconds until the deadline.
         members:  the nodes that have agreed to the change.
-        wanted:   the paths that must be up on this node.
-        steady:   how many seconds everything must be up before this node confirms.
+        wanted:   the network paths that must be up on this node.
+        steady:   seconds for which all these members and paths must stay up before this node confirms the change.
         """
         self._steady = steady
         self._participants = frozenset(members)  # they all have agreed to this text, whatever they used before
@@ -168,9 +173,9 @@ class Trial:
         self._advance(now)
 
     def on_text_active(self, of: bytes, now: float) -> None:
-        """End the current trial, because another text has become active.
+        """End the current trial, because another configuration has become active.
 
-        of: SHA-256 of the new text.
+        of: the SHA-256 of the new configuration's text.
         """
         self._of, self.on_previous_links, coming = of, False, self._next
         self._next = NOTHING
@@ -192,10 +197,10 @@ class Trial:
         self._advance(now)
 
     def on_synchronized(self, states: Mapping[NodeId, TrialState], running: Set[NodeId], now: float) -> None:
-        """Compare the states of all members after the barrier.
+        """Reconcile the trial state with that of the other members after the synchronization barrier.
 
         states:  the trial states of the members that support trials.
-        running: the members that have the active text.
+        running: the members that have the active configuration.
         """
         self._participants = running & states.keys()
         if self.is_open and self._me in running:
@@ -212,9 +217,10 @@ class Trial:
         self._advance(now)
 
     def set_aside(self, now: float) -> bool:
-        """Discard the trial, because the other members missed the change. A new trial starts once they agree to it.
+        """Discard the trial because the other members missed the change, and return True.
 
-        Return False if the trial's deadline has passed. The trial then stays open, and the change is rolled back.
+        The trial starts again once they accept the change. If its deadline has already passed, keep the trial and
+        return False. The change is then rolled back.
         """
         if self.record.state is TrialState.OPEN and now >= self.deadline:
             return False
@@ -235,7 +241,7 @@ class Trial:
         self._advance(now)
 
     def receive(self, sender: NodeId, payload: bytes, returning: bool, now: float) -> None:
-        """Handle a message whose kind is in KINDS.
+        """Handle a trial message (see KINDS).
 
         returning: True if the members are voting on the rollback. In that case, messages can no longer end the trial.
         """
@@ -278,7 +284,7 @@ class Trial:
     # -- for status ------------------------------------------------------------------------------------------
 
     def missing(self) -> tuple[str, ...]:
-        """Return what is preventing confirmation, according to this node and the other members."""
+        """Return the reasons why the change is still unconfirmed, from this node and from the other members."""
         if not self.is_open:
             return ()
         own = self._own_missing()
@@ -291,7 +297,10 @@ class Trial:
         return own + tuple(others[reason] for reason in others if reason not in own) + disks
 
     def _own_missing(self) -> tuple[str, ...]:
-        """Describe the members and links that this node cannot reach. The wording stays valid after a rollback."""
+        """Return a message for each required member or link that this node cannot reach.
+
+        The messages are worded so that they can still be shown after a rollback.
+        """
         record, name = self.record, self._name_of
         away = [node for node in record.members if node not in self._members]
         down = [(peer, link) for peer, link in record.wanted if peer not in away and (peer, link) not in self._up]
@@ -314,7 +323,10 @@ class Trial:
     # -- implementation --------------------------------------------------------------------------------------
 
     def _advance(self, now: float) -> None:
-        """Carry out all actions that are due. Repeated calls have no further effect."""
+        """Take the trial steps that are due: send a report, check disks, propose a rollback or switch links.
+
+        Repeated calls have no further effect.
+        """
         self._due = None
         if not self.is_open:
             return
@@ -330,7 +342,7 @@ class Trial:
         )
 
     def _report(self, over: bool, now: float) -> float | None:
-        """Report this node's state if it has changed. Return when the next report may be due."""
+        """Multicast this node's trial status if it has changed. Return the time when the next report may be due."""
         missing = self._own_missing()
         self._fine_since = None if missing else now if self._fine_since is None else self._fine_since
         if not self._participants:
@@ -358,7 +370,10 @@ class Trial:
         return steady_at
 
     def _check_disks(self, now: float) -> float | None:
-        """Keep the change if enough members have stored AGREED, even if others cannot. Return when to check again."""
+        """Make the change permanent if enough members have saved the AGREED state, even if some disks have failed.
+
+        Return the time of the next check, or None.
+        """
         if self.record.state is not TrialState.AGREED or not self._quorate or self._me not in self._participants:
             self._disks_due, self._unstored = None, ()
         elif self._disks_due is None:
@@ -396,7 +411,10 @@ class Trial:
         return self._back_at
 
     def _choose_links(self, now: float) -> float:
-        """Choose the links to use without quorum. Return when to switch."""
+        """Alternate between the previous and the new configuration's links while this node has no quorum.
+
+        Return the time of the next switch.
+        """
         if now < self._lost_at + QUORUM_TIMEOUT:
             return self._lost_at + QUORUM_TIMEOUT
         turns, into = divmod(now - self.deadline, PREVIOUS_TURN + PRESENT_TURN)
@@ -425,7 +443,7 @@ class Trial:
                 self._send(_KEPT)  # members that joined late may have missed some messages
 
     def _agree(self) -> None:
-        """Record on disk that all members sent FINE, before sending AGREED."""
+        """Record on disk that all members have confirmed the change. AGREED is sent once the write has completed."""
         self._writing = self._store(replace(self.record, state=TrialState.AGREED))
 
     def _keep(self) -> None:
@@ -439,7 +457,7 @@ class Trial:
             self.events.append(SwitchLinks(previous=False))
 
     def _store(self, record: TrialRecord) -> int:
-        """Set the state and store it on disk. Return the receipt."""
+        """Set the trial state and request that it be written to disk. Return the receipt that identifies the write."""
         if record.of != self.record.of:
             self._fine_since = self._last_report = self._back_at = self._disks_due = None
             self._reports.clear()
@@ -459,7 +477,10 @@ class Trial:
         self.events.append(Multicast(writer.blob(record.previous).done()))
 
     def _on_trial_received(self, record: TrialRecord, until: float) -> None:
-        """Join another member's trial of a text that is active here or about to become active."""
+        """Adopt a trial that another member has announced.
+
+        If the configuration on trial is not yet active on this node, keep the trial until it is.
+        """
         if record.of != self._of:
             self._next, self._next_deadline = record, until
         elif self.record.state is TrialState.NONE:

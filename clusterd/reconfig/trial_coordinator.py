@@ -33,9 +33,9 @@ blocked."""
 
 
 class TrialCoordinator:
-    """Runs this node's trial and everything that depends on it.
+    """Runs the configuration trial on this node, and updates everything that depends on the trial.
 
-    no_trial_reason: why the last change got no trial; "" if it got one.
+    no_trial_reason: why the last change was applied without a trial; "" if it had a trial.
     """
 
     def __init__(self, context: NodeContext, agreement: Agreement, record: TrialRecord) -> None:
@@ -104,7 +104,7 @@ class TrialCoordinator:
         return [f"configuration version {config.config_version} {text}"]
 
     def _disconnects(self, body: bytes) -> list[str]:
-        """Return an objection if a text removes every working link to a member and keeps only links that are down."""
+        """Return an objection if the configuration `body` would leave a member with only links that are down."""
         then = self._active_config.judged
         if then.config.text != body:  # this node is being removed
             return []
@@ -128,7 +128,10 @@ class TrialCoordinator:
     # -- events ----------------------------------------------------------------------------------------------
 
     def on_change_applied(self, before: ClusterConfig, difference: ConfigDifference, late: bool, now: float) -> None:
-        """Start a trial if the change from `before` needs one. Call this before the links are changed."""
+        """Start a trial if the change that was just applied needs one. Call this before the links are changed.
+
+        before: the previous configuration.
+        """
         config, trial = self._active_config.config, self.trial
         if trial.is_open:
             self._end(before, config)
@@ -154,7 +157,7 @@ class TrialCoordinator:
         self.run_trial(now)
 
     def _no_trial_reason(self, before: ClusterConfig, config: ClusterConfig, difference: ConfigDifference) -> str:
-        """Return why this change gets no trial, or ""."""
+        """Return the reason why this change is applied without a trial, or "" if it needs a trial."""
         if self.last is not None and self.last.back and self.last.now == config.config_version:
             return "it is a rollback"
         if not difference.changed:
@@ -228,7 +231,7 @@ class TrialCoordinator:
         self.run_trial(now)
 
     def receive(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Handle a message whose kind is in trial.KINDS."""
+        """Pass a trial message (see trial.KINDS) to the trial, and process the resulting events."""
         body = self._agreement.pending_text
         returning = self.trial.is_open and bool(body) and equal_except_version(body, self.trial.record.previous)
         self.trial.receive(sender, payload, returning, now)
@@ -284,7 +287,7 @@ class TrialCoordinator:
             self._log.warning(f"config: version {version} cannot be rolled back yet: {refusal}")
 
     def update_addresses(self, now: float) -> None:
-        """Switch to the current addresses of the host names in the active configuration, if they have changed."""
+        """Switch to new addresses if the host names in the active configuration now resolve differently."""
         loaded, (transport, resolve) = self._active_config.load_previous(self._active_config.config.text), self._active
         if loaded is not None and loaded.resolve != resolve:
             self._active = transport, loaded.resolve
@@ -328,6 +331,8 @@ def _digest(text: bytes) -> bytes:
 
 
 def _steady(config: TransportConfig) -> float:
-    """Return how many seconds all members and links must stay up. A dead path is detected only after its ping
-    timeout."""
+    """Return how many seconds all members and links must stay up before a change is confirmed.
+
+    The result is at least twice the longest ping timeout, so that a dead path is detected in time.
+    """
     return max([STEADY, *(2 * link.ping_timeout for link in config.links.values())])

@@ -57,7 +57,7 @@ def current_secret(saved: bytes) -> bytes | None:
 
 
 def _decode(saved: bytes) -> tuple[bytes, Keyring] | None:
-    """Decode a keyring file. Return the fingerprint of its authkey and the keyring, or None if the file is invalid."""
+    """Decode a keyring file into (authkey fingerprint, keyring). Return None if the file is invalid."""
     if saved[:1] == bytes([_OLD_VERSION]):
         saved, checksum = saved[:-32], saved[-32:]
         if hashlib.sha256(saved).digest() != checksum:
@@ -74,7 +74,10 @@ def _decode(saved: bytes) -> tuple[bytes, Keyring] | None:
 
 
 def _keyring(current: int, keys: list[tuple[int, int, bytes]]) -> Keyring:
-    """Build a keyring from (generation, live, secret) rows. Raises BadArgument and Refused."""
+    """Build a keyring from (generation, live, secret) rows.
+
+    Raises BadArgument or Refused if the rows do not form a valid keyring.
+    """
     secrets = {generation: secret for generation, live, secret in keys if live}
     if current not in secrets:
         raise Refused(f"the current cluster key, generation {current}, is missing")
@@ -91,7 +94,10 @@ def _keyring(current: int, keys: list[tuple[int, int, bytes]]) -> Keyring:
 
 
 def encode_keyring(keyring: Keyring) -> tuple[bytes, bytes]:
-    """Return the contents of the authkey file and of the keyring file (without its checksum). Both are secret."""
+    """Return the contents of the authkey file and the keyring file. Both are secret.
+
+    The keyring file's checksum is not included.
+    """
     current = keyring.current
     writer = Writer().u8(_VERSION).raw(_fingerprint(current.secret)).u64(current.generation)
     live, retired = keyring.live(), keyring.retired()

@@ -1,19 +1,25 @@
 """Records on disk each configuration change that this node agrees to, before the node votes for it.
 
-A change becomes active when the last member agrees. If a node is disconnected just before that, or crashes before
-writing its new file, it continues with the old configuration. Other nodes may already use the new one. Therefore, a
-node must remember its agreement after a restart. As long as the outcome is unknown, the change is *in doubt*. While a
-change is in doubt, this node accepts no older configuration, and agrees to no other text with the same or a lower
-version. It adopts the change when it meets a node that uses it. Once all nodes that had to agree are back in the same
-ring, they complete the change if all of them had agreed. If one of them had not agreed, no node has applied the change.
+A change becomes active when the last member agrees. A node may be disconnected just before that, or crash before
+writing its new configuration file. It then continues with the old configuration, while other nodes may already use the
+new one. The record of a node's vote must therefore survive a restart.
 
-Therefore, two majorities cannot agree on different texts with the same version. Any two majorities share a node, and
-the shared node has a record of the first change. Compare the acceptors in Lamport, "Paxos Made Simple", 2001, section
-2.2, with one change at a time instead of ballots.
+As long as its outcome is unknown, the change is *in doubt*. During that time, this node accepts no older configuration,
+and agrees to no other text with the same or a lower version. It adopts the change when it reaches a node that uses it.
+The doubt also ends once all nodes whose votes were required are back in one ring. If all of them had agreed, they
+complete the change. Otherwise, no node can have applied it.
 
-The records are in the file `promises` in the state directory, with a checksum (transport/checksum.py). Its format is
-big-endian: u8 version 1, u64 since, u8 count, then for each change, oldest first: 16 bytes change id, u64 version, u64
-ring number, u16 count and u16 each of the holders, configuration text as a blob.
+As a result, two majorities cannot agree on different texts with the same version. Any two majorities share a node, and
+that node has a record of the first change. This resembles the acceptors in Lamport, "Paxos Made Simple", 2001, section
+2.2, but with one change at a time instead of ballots.
+
+The records are in the file `promises` in the state directory, with a checksum (transport/checksum.py). The format is
+big-endian:
+
+    u8 format version (1), u64 `since` (see PreparedChanges), u8 number of changes
+    for each change, oldest first:
+        16-byte change id, u64 configuration version, u64 ring number,
+        u16 number of holders, u16 node id of each holder, configuration text as a blob
 """
 
 from __future__ import annotations
@@ -36,10 +42,10 @@ _VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class PreparedChange:
-    """A change that this node has agreed to.
+    """A configuration change that this node has agreed to.
 
-    ring_seq: number of the ring in which it was proposed.
-    holders:  the nodes that have the change on disk if all members have agreed.
+    ring_seq: the sequence number of the ring in which the change was proposed.
+    holders:  the nodes that must store the change on disk before they vote for it.
     """
 
     change_id: bytes
@@ -54,10 +60,10 @@ class PreparedChange:
 
 
 class PreparedChanges:
-    """Holds the most recently recorded changes.
+    """Holds the most recent configuration changes that this node has agreed to.
 
-    since: number of the first ring with quorum that these records cover; 0 for none. A node whose disk was replaced
-           after a change cannot tell whether it had agreed to the change.
+    since: the sequence number of the first quorate ring that these records cover; 0 if there is none. This node may
+           have agreed to changes in earlier rings, but lost those records when its disk was replaced.
     """
 
     def __init__(self, since: int = 0, held: Iterable[PreparedChange] = ()) -> None:
@@ -81,10 +87,10 @@ class PreparedChanges:
         return next((change for change in self._held if change.version and change.text == text), None)
 
     def keep_active(self, version: int, text: bytes) -> bool:
-        """Drop the records older than the active configuration. Return True if the records have changed.
+        """Drop the records that are older than the active configuration. Return True if the records have changed.
 
-        The record of the active version stays, because its configuration file may not have been written yet. If there
-        is no such record, the active text is added as version 0, which is never in doubt.
+        The record of the active configuration is kept, because the configuration file may not have been written yet. If
+        that record does not exist, one is added with version 0, so that it never counts as a change in doubt.
         """
         before = self._held
         self._held = [change for change in before if change.version >= version]
@@ -93,7 +99,10 @@ class PreparedChanges:
         return self._held != before
 
     def add(self, change: PreparedChange, version: int, text: bytes) -> None:
-        """Add a change, and drop the records older than the active configuration, given by `version` and `text`."""
+        """Add `change`, and drop all records older than the active configuration.
+
+        version, text: the active configuration.
+        """
         self.keep_active(version, text)
         self._held.append(change)
 
@@ -104,7 +113,7 @@ class PreparedChanges:
         return len(self._held) < before
 
     def encode(self) -> bytes:
-        """Return the file's content, without its checksum."""
+        """Encode the recorded changes for the state file `promises`, without the checksum."""
         writer = Writer().u8(_VERSION).u64(self.since).u8(len(self._held))
         for change in self._held:
             writer.raw(change.change_id).u64(change.version).u64(change.ring_seq).u16(len(change.holders))

@@ -1,12 +1,17 @@
 """Records which nodes have been removed from the cluster.
 
-The records serve two purposes: a removed node that connects is notified once it has been authenticated, and the cluster
-key is replaced if a removed node may hold it. All members record every removal, so the key rotation does not depend on
-the node that requested the removal.
+The records serve two purposes. First, a removed node that connects is notified of its removal after authentication.
+Second, the cluster key is replaced if a removed node may hold it. All members record every removal, so the key rotation
+does not depend on the node that requested the removal.
 
-The records are in the file `removed` in the state directory, with a checksum (transport/checksum.py). Its format is
-big-endian: u8 version 1, u16 count, then for each node, oldest first: u16 node, 32 bytes identity, u64 date (seconds
-since 1970), u64 generation, text name of the node that removed it. A u64 `forgotten` follows unless it is 0.
+The records are in the file `removed` in the state directory, with a checksum (transport/checksum.py). The format is
+big-endian:
+
+    u8 format version (1), u16 number of nodes
+    for each node, oldest first:
+        u16 node id, 32-byte identity, u64 Unix time of the removal in seconds, u64 cluster key generation,
+        name of the node that requested the removal as text
+    u64 `forgotten` (see RemovedNodes), omitted if it is 0
 """
 
 from __future__ import annotations
@@ -26,11 +31,11 @@ _MAX_BY = 256  # maximum length of a node's name in bytes; enough for a quarter 
 
 @dataclass(frozen=True, slots=True)
 class RemovedNode:
-    """A removed node.
+    """The record of a node that was removed from the cluster.
 
-    date:       seconds since 1970.
-    generation: the newest cluster key that it may hold.
-    by:         name of the node that removed it.
+    date:       the Unix time of the removal, in seconds.
+    generation: the newest cluster key generation that the removed node may hold.
+    by:         the name of the node that requested the removal.
     """
 
     node: NodeId
@@ -42,16 +47,19 @@ class RemovedNode:
 
 @dataclass(frozen=True, slots=True)
 class RemovalsChanged:
-    """A request to save the changed removal records. `data` must be written to disk before the configuration that
-    removes the node."""
+    """A request to save the list of removed nodes.
+
+    `data` must reach the disk before the new configuration does.
+    """
 
     data: bytes
 
 
 class RemovedNodes:
-    """Tracks the 64 most recently removed nodes, each listed once.
+    """Tracks the 64 most recently removed nodes.
 
-    forgotten: after the records were lost, the newest key generation that an unrecorded node may hold; otherwise 0.
+    forgotten: if earlier records were lost, the newest cluster key generation that the nodes in those records may
+               hold. Otherwise 0.
     """
 
     def __init__(self, known: Iterable[RemovedNode] = (), forgotten: int = 0) -> None:
@@ -79,11 +87,11 @@ class RemovedNodes:
 
     @property
     def generation(self) -> int:
-        """The newest cluster key that a removed node may hold; 0 for none."""
+        """The newest cluster key generation that a removed node may hold; 0 if there is none."""
         return max([self._forgotten, *(removal.generation for removal in self._known.values())])
 
     def encode(self) -> bytes:
-        """Return the file's content, without its checksum."""
+        """Encode the removal records for the state file `removed`, without the checksum."""
         writer = Writer().u8(_VERSION).u16(len(self._known))
         for removal in self._known.values():
             writer.u16(removal.node).raw(removal.identity).u64(removal.date).u64(removal.generation)

@@ -1,9 +1,13 @@
-"""Encodes the state of a trial (trial.py) for storage on disk, so that the trial survives a restart.
+"""Encodes the state of a configuration trial (trial.py) for storage on disk, so that the trial survives a restart.
 
-The state is in the file `trial` in the state directory, with a checksum (transport/checksum.py). Its format is
-big-endian: u8 version 1, u8 state, 32 bytes SHA-256 of the text on trial, u64 until (seconds since 1970), u32 window
-(seconds), u16 count and u16 each of the members, u16 count and for each path u16 peer and u8 link, previous text as a
-blob. The file is written before the new configuration, so a rollback is always possible.
+The state is in the file `trial` in the state directory, with a checksum (transport/checksum.py). The file is written
+before the new configuration, so a rollback is always possible. The format is big-endian:
+
+    u8 format version (1), u8 trial state, 32-byte SHA-256 of the configuration on trial
+    u64 deadline (Unix time in seconds), u32 length of the confirmation window (seconds)
+    u16 number of members, then the u16 node id of each member
+    u16 number of paths, then the u16 peer and u8 link of each path
+    the previous configuration text as a blob
 """
 
 from __future__ import annotations
@@ -38,14 +42,14 @@ class TrialState(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class TrialRecord:
-    """The state of a trial.
+    """The state of a configuration trial, as stored on disk.
 
-    of:       SHA-256 of the text on trial.
-    until:    when the confirmation window ends, in seconds since 1970.
-    window:   its length in seconds.
-    members:  the members of the ring when the text became active.
-    wanted:   the paths that must be up before this node confirms.
-    previous: the text to roll back to.
+    of:       the SHA-256 of the configuration on trial.
+    until:    the Unix time at which the confirmation window ends, in seconds.
+    window:   the length of that window in seconds.
+    members:  the members of the ring when the configuration became active.
+    wanted:   the network paths that must be up before this node confirms the configuration.
+    previous: the configuration text to roll back to.
     """
 
     of: bytes
@@ -57,7 +61,7 @@ class TrialRecord:
     previous: bytes = b""
 
     def encode(self) -> bytes:
-        """Return the file's content, without its checksum."""
+        """Encode this record for the state file `trial`, without the checksum."""
         writer = Writer().u8(_VERSION).u8(self.state).raw(self.of).u64(self.until).u32(self.window)
         writer.u16(len(self.members))
         for node in self.members:

@@ -1,1 +1,1 @@
-"""Serves the local socket: its connections, the handlers of its operations, and joining hosts."""
+"""Serves the local socket: manages connections, handles operations and admits joining hosts."""

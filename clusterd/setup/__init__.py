@@ -1,1 +1,1 @@
-"""Keeps a name of version 0.3.0 that other packages use. The code is in clusterd/admin/."""
+"""Keeps a module path from version 0.3.0 that other packages still import. The code is now in clusterd/admin/."""

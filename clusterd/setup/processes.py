@@ -1,6 +1,7 @@
-"""Serves the maintainer scripts of clusterd-compat 0.3.0, which may stay installed when clusterd is upgraded.
+"""Provides `replaced_units` to the maintainer scripts of clusterd-compat 0.3.0.
 
-Without this module, its prerm would fail, and dpkg could not remove that package.
+That package may stay installed when clusterd is upgraded. Without this module, the package's prerm script would fail,
+and dpkg could not remove the package.
 """
 
 from clusterd.admin.processes import replaced_units

@@ -63,7 +63,7 @@ class ClusterLogFile:
         self._failing = False
 
     def load(self) -> None:
-        """Restore the entries from the file, as far as it can be read."""
+        """Load the cluster log entries from the file, skipping any that cannot be read."""
         try:
             with self._path.open("rb") as file:
                 self._incomplete = not self._restore(file)
@@ -89,13 +89,13 @@ class ClusterLogFile:
         return intact
 
     def start(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Start writing new entries."""
+        """Start writing new cluster log entries to the file."""
         self._loop = loop
         self._worker = ThreadPoolExecutor(1, "clusterlog")
         self._worker.submit(lambda: None)  # without a job, the executor has no thread
 
     def append(self, node: NodeId, entry: ClusterLogEntry) -> None:
-        """Save a new entry within INTERVAL."""
+        """Queue a new entry, to be written to disk within INTERVAL seconds."""
         if self._loop is None:
             return
         self._new.append(LogEntries(node, 0, [entry.encode()]))
@@ -139,7 +139,7 @@ class ClusterLogFile:
         self._schedule(RETRY)
 
     def close(self) -> None:
-        """Write the collected entries. Blocks."""
+        """Write the queued log entries to disk and stop the worker thread. Blocks until this is done."""
         if self._loop is None:
             return
         if self._timer is not None:
@@ -150,7 +150,7 @@ class ClusterLogFile:
 
 
 def _read_records(file: BinaryIO) -> Iterator[bytes]:
-    """Yield the records. The last one is empty or incomplete if the file is damaged."""
+    """Yield the records of the cluster log file. If the file is damaged, the last record is empty or incomplete."""
     while head := file.read(_SIZE.size):
         size = int.from_bytes(head, "big") if len(head) == _SIZE.size else 0
         if not 0 < size <= MAX_RECORD:
@@ -178,7 +178,7 @@ def _append(path: Path, new: list[LogEntries]) -> int:
 
 
 def _replace(path: Path, saved: list[LogEntries]) -> int:
-    """Replace the file. Return its new size. Raises OSError."""
+    """Replace the cluster log file with one that contains `saved`, and return the new file's size. Raises OSError."""
     data = _encode(saved)
     write_durably(path, data)
     return len(data)

@@ -47,8 +47,9 @@ def read_config(
     """Read and check the configuration. Raises ConfigError if it is invalid or cannot be read.
 
     state:  the state directory, which holds the last configuration that this node ran with.
-    strict: refuse unknown settings unless that last configuration has them too, as in a change to a running cluster.
-    rights: the context in which files are read (see clusterd/host/owner.py).
+    strict: reject unknown settings, except those that the last configuration already has. The same rule applies when
+            the configuration of a running cluster is changed.
+    rights: a context manager that sets the permissions for reading the files (see clusterd/host/owner.py).
     """
     try:
         with rights or nullcontext():
@@ -64,11 +65,11 @@ def read_config(
 def load_for_this_host(
     text: bytes, file: str, node: str | None = None, accepted: tuple[str, ...] | None = None, active: bool = False
 ) -> ClusterConfig:
-    """Load a configuration as `load_config` does, for the node with this host's name or one of its addresses.
+    """Load a configuration as `load_config` does, and find this host in its nodelist.
 
     node: the name or id of the node to select; None to match by this host's name or addresses.
 
-    Host names among the addresses are resolved only if nothing else identifies the node.
+    Node addresses that are host names are resolved only if no other match is found.
     """
     from clusterd.host import resolver
 

@@ -2,17 +2,20 @@
 
 Every file has a verified second copy in the state directory:
 
-    a state file      its spare (transport/io/spare_files.py)
+    file              second copy
+    a state file      its spare copy (transport/io/spare_files.py)
     corosync.conf     the last configuration (last_config.py)
     authkey           the keyring (clusterd/records/key_files.py)
-    identity.key      its spare
+    identity.key      its spare copy
 
-The daemon restores a file from its copy when it starts. In two cases, it does not start until an operator has run the
-repair. The first is a damaged corosync.conf, which may have been changed on purpose. The second is a file whose copy is
-lost too: a node must not vote after losing its record of an agreed change, a ring number or a removal.
+At startup, the daemon restores a damaged file from its copy. In two cases, the daemon refuses to start until an
+operator has run the repair:
+- corosync.conf looks damaged. It is not restored automatically, because it may have been changed on purpose.
+- Both a file and its copy are lost. A node must not vote after losing its record of an agreed change, a ring number
+  or a removal.
 
-The spare of identity.key is written last. Once it exists, all files in RECORDS have been created, so a missing one
-counts as lost.
+The spare copy of identity.key is written last. Once it exists, all files in RECORDS have been created. If one of them
+is missing after that, it must have been lost.
 """
 
 from __future__ import annotations
@@ -53,9 +56,9 @@ USED_CODES, KNOWN_ADDRESSES = "used-codes", "known-addresses"
 class Record:
     """A state file that cannot be derived from other files.
 
-    check:   raises WireError unless the whole file is valid.
-    initial: its content on a new node, without the checksum.
-    loss:    what may be missing without it.
+    check:   a function that raises WireError unless the whole file is valid.
+    initial: the file's content on a new node, without the checksum.
+    loss:    a description of the information that is lost with the file.
     """
 
     check: Callable[[bytes], object]
@@ -122,9 +125,10 @@ class Damage:
 
 
 def find_damage(files: NodeFiles) -> list[Damage]:
-    """Return the damaged files of a node. Writes nothing. Raises OSError.
+    """Return the damaged files of a node, without writing anything. Raises OSError.
 
-    The list is empty if the configuration is unusable and has no copy, because then the node has never run.
+    The list is empty if corosync.conf is unusable and there is no saved copy of it. In that case the node has never
+    run.
     """
     config, found = _check_config(files)
     if config is None:
@@ -138,9 +142,10 @@ def find_damage(files: NodeFiles) -> list[Damage]:
 
 
 def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object]) -> None:
-    """Replace each damaged file for which a replacement exists, and keep the damaged version next to it.
+    """Replace each damaged file for which a replacement exists, and keep the damaged version in the same directory.
 
-    After an interruption, `find_damage` returns the remaining files. Raises OSError, and StoreBusy if the daemon runs.
+    If the repair is interrupted, `find_damage` returns the files that are still damaged.
+    Raises StoreBusy if the daemon is running, and OSError if a file cannot be written.
     """
     store = files.state / "store"
     lock = generations.lock(store) if found and store.is_dir() else None
@@ -157,13 +162,15 @@ def repair(files: NodeFiles, found: list[Damage], report: Callable[[str], object
 
 
 def mark_lost_store(state: Path, identity: bytes | None) -> None:
-    """Create an empty CURRENT file if the store's directory has disappeared since this node last ran. Raises OSError.
+    """Mark the store as lost if its directory has disappeared since this node last ran. Raises OSError.
 
-    Call this before the store is opened. Without this file, the store would count as new, and a single node would start
-    with an empty tree. A store is known to have existed if the spare of identity.key exists, because joining, leaving
-    and restoring remove both together.
+    Call this before opening the store. The mark is an empty CURRENT file. Without it, the store would look new, and a
+    single node would start with an empty tree.
 
-    identity: this node's private key; None in local mode, which does not read it.
+    The spare copy of identity.key proves that a store existed. Joining, leaving and restoring always remove that copy
+    together with the store.
+
+    identity: this node's private key, or None in local mode, where the key is not read.
     """
     store = state / "store"
     is_gone = not any((store / name).exists() for name in ("LOCK", "CURRENT", "MARKER"))
@@ -173,7 +180,7 @@ def mark_lost_store(state: Path, identity: bytes | None) -> None:
 
 
 def save_copies(state: Path, identity: bytes, keyring: Keyring, log: Log) -> None:
-    """Create the state files that have never existed, and update all copies. Call this at the start, after `repair`."""
+    """Create any state files that do not exist yet, and update all spare copies. Call at startup, after `repair`."""
     try:
         if read_spare(state / IDENTITY) not in (None, identity):  # see _StateDirectory
             for name in SPARED:
@@ -198,8 +205,8 @@ def save_copies(state: Path, identity: bytes, keyring: Keyring, log: Log) -> Non
 class _StateDirectory:
     """Reads the state files and their spare copies.
 
-    Version 0.3 does not update the spares, so they are ignored if that version has run since they were written. This is
-    assumed if the node has another identity, or has reserved further ring numbers.
+    clusterd 0.3 does not update the spare copies. They are therefore ignored if that version may have run since they
+    were written. This is assumed if the node's identity has changed, or if its ring numbers are newer than the spare's.
     """
 
     def __init__(self, path: Path, identity: bytes | None) -> None:
@@ -210,7 +217,7 @@ class _StateDirectory:
         self._outdated = foreign or read_spare(path / RING_SEQ) not in (None, self._read_own(RING_SEQ, spare=True))
 
     def read(self, name: str) -> bytes | None:
-        """Return the intact content of a file, from its spare if necessary; None if there is none."""
+        """Return the content of a state file, or of its spare copy if necessary. Return None if neither is intact."""
         return self._read_own(name, spare=not self._outdated)
 
     def _read_own(self, name: str, spare: bool) -> bytes | None:
@@ -240,7 +247,10 @@ class _StateDirectory:
 
 
 def _substitute(name: str, generation: int) -> bytes:
-    """Return worst-case replacement content for a lost state file. `generation` is that of the cluster key."""
+    """Return replacement content for a lost state file, based on worst-case assumptions.
+
+    generation: the generation of the cluster key.
+    """
     if name == RING_SEQ:
         return ring_seq_reserve.UNKNOWN
     if name == removed_nodes.NAME:
@@ -272,7 +282,7 @@ def _describe(path: Path, data: bytes | None) -> str:
 
 
 def _check_config(files: NodeFiles) -> tuple[ClusterConfig | None, list[Damage]]:
-    """Return the configuration that the node has after the repair, and the damage to corosync.conf."""
+    """Check corosync.conf. Return the configuration that will apply after the repair, and any damage found."""
     text, last = read_file(files.config), _read_last_config(files.state)
     if last is not None and text == last.text:
         return last, []
@@ -297,7 +307,10 @@ def _read_last_config(state: Path) -> ClusterConfig | None:
 
 
 def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
-    """Return True if the valid configuration `text` looks like a corrupted copy of `last`, and was never agreed."""
+    """Return True if the configuration `text` is valid but looks like a corrupted copy of the previous one, `last`.
+
+    A configuration that the cluster has agreed on never counts as corrupted.
+    """
     if last.rstrip(b"\n") == text.rstrip(b"\n") or not is_damaged_copy(text, last):
         return False
     agreed = _StateDirectory(state, None).read(prepared.NAME)
@@ -305,7 +318,7 @@ def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
 
 
 def _check_key(path: Path, copy: bytes | None, config: ClusterConfig) -> Iterator[Damage]:
-    """Yield the damage to the cluster key, if any. A completely different key counts as a deliberate replacement."""
+    """Yield a Damage if the cluster key is damaged. A completely different key is assumed to be intentional."""
     data = read_file(path)
     usable = data is not None and authkey.MIN_KEY <= len(data) <= authkey.MAX_KEY
     if usable and not (data and copy and is_damaged_copy(data, copy)):
@@ -324,7 +337,7 @@ def _check_key(path: Path, copy: bytes | None, config: ClusterConfig) -> Iterato
 
 
 def _key_after(path: Path, found: list[Damage]) -> bytes:
-    """Return the cluster key after the repair; empty if there is none."""
+    """Return the cluster key as it will be after the repair, or b"" if there will be none."""
     return next((damage.content for damage in found if damage.path == path), read_file(path)) or b""
 
 
@@ -352,6 +365,6 @@ def _intact_identity(path: Path, config: ClusterConfig) -> bytes | None:
 
 
 def _is_listed(private: bytes | None, config: ClusterConfig) -> bool:
-    """Return True if this node's identity in the nodelist is the public key that belongs to `private`."""
+    """Return True if the private key `private` matches this node's public key in the nodelist."""
     listed = config.transport.nodes[config.me].identity
     return private is not None and len(private) == authkey.IDENTITY and authkey.public_half(private) == listed

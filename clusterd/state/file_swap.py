@@ -1,9 +1,11 @@
 """Replaces a joining host's files with those of the cluster, and can restore the old ones until the join is complete.
 
-The previous files are moved to folders called `before-joining`, one in the configuration directory and one in the state
-directory. The file `journal` in the latter folder records the progress. Until `keep_new_files` is called, `restore` can
-move the previous files back. The failed command, the next command or the daemon calls `restore`. Each operation can be
-interrupted at any point and repeated.
+The previous files are moved to two folders called `before-joining`, one in the configuration directory and one in the
+state directory. The folder in the state directory also contains the file `journal`, which records the progress.
+
+Until `keep_new_files` is called, `restore` can move the previous files back. If a join fails, `restore` is called by
+the join command itself, by the next command or by the daemon. Each operation can be interrupted at any point and
+repeated.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ class FileSwap:
 
     @property
     def _files(self) -> list[Path]:
-        """All files to move. The configuration moves first, so that no daemon can start."""
+        """The paths to move aside for a join. corosync.conf comes first, so that no daemon can start meanwhile."""
         paths = self._paths
         small = [paths.state / name for name in (*old_cluster.STATE_FILES, "store")]
         return [paths.config, paths.authkey, paths.identity, *small]
@@ -59,14 +61,14 @@ class FileSwap:
 
     @property
     def vote_requested(self) -> bool:
-        """True if the cluster may have given this host its vote (see `mark_vote_requested`)."""
+        """True if this host has asked the cluster for a vote, and may have been given one (`mark_vote_requested`)."""
         journal = self._read()
         return journal is not None and journal.get("asked", False)
 
     def mark_vote_requested(self) -> None:
-        """Record that this host is about to ask the cluster for its vote. Raises OSError.
+        """Record that this host is about to ask the cluster to give it a vote. Raises OSError.
 
-        From now on, the cluster decides whether the new files stay.
+        From now on, whether the new files are kept depends on whether the cluster has granted the vote.
         """
         journal = self._read()
         assert journal is not None
@@ -144,7 +146,7 @@ class FileSwap:
         return kept
 
     def _delete_folders(self) -> None:
-        """Delete the folders, with the journal last. Without a journal, any remaining files are ignored."""
+        """Delete the `before-joining` folders, removing the journal last. Without a journal, leftovers are ignored."""
         for folder in self._folders.values():
             for path in folder.glob("*") if folder.exists() else []:
                 if path not in (self._journal, spare_files.spare_of(self._journal)):

@@ -40,8 +40,8 @@ def read(state: Path, log: Log, node: str | None = None) -> ClusterConfig | None
     """Return this node's last configuration, or None if there is none.
 
     state: the state directory.
-    node:  name or id of this node, if it has changed.
-    Raises WireError and ConfigError if the file is unusable, and OSError.
+    node:  this node's name or id, if it has changed since the configuration was stored.
+    Raises WireError or ConfigError if the file's content is unusable, and OSError if the file cannot be read.
     """
     kept = read_state_file(state / NAME, log)
     if kept is None:

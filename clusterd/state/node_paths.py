@@ -52,19 +52,19 @@ class NodePaths:
             require_root()
 
     def owner_rights(self) -> AbstractContextManager[None]:
-        """Access the node's files with the rights of the daemon's user inside the `with` block.
+        """Return a context manager that switches to the rights of the daemon's user.
 
-        Every access to these files needs this. Otherwise, the daemon's user could replace them with links and thereby
-        make root read or change other files.
+        Use it for every access to the node's files. Otherwise, the daemon's user could replace them with links and
+        trick root into reading or changing other files.
         """
         return owner.rights_of(self.uid, self.gid)
 
     def make_directories(self) -> None:
-        """Create the directories for the configuration, the state and the socket. Raises Denied.
+        """Create the directories for the configuration, the state and the socket. Raises Denied if one is not writable.
 
-        The default directories may contain root's files, for example a key copied by an administrator.
-        The daemon's user becomes the owner of these files, but not of those next to the socket (see
-        clusterd/admin/processes/detached.py).
+        The default directories may contain files that root owns, such as a key copied by an administrator. The daemon's
+        user becomes the owner of these files. Files in the socket's directory keep their owner
+        (clusterd/admin/processes/detached.py).
         """
         runtime = Path(self.socket).parent
         for directory, mode in ((self.config.parent, 0o750), (self.state, 0o750), (runtime, 0o755)):

@@ -69,7 +69,10 @@ def quarantine_store(paths: NodePaths, reason: str) -> str | None:
 
 
 def check_movable(paths: NodePaths) -> str | None:
-    """Return why the store cannot be quarantined, or None if it can. The store must not be a link to another disk."""
+    """Return why the store cannot be quarantined, or None if it can.
+
+    The store cannot be quarantined if its directory is a symbolic link, for example to another disk.
+    """
     store = paths.state / "store"
     if not store.is_symlink():
         return None
@@ -79,8 +82,8 @@ def check_movable(paths: NodePaths) -> str | None:
 def quarantine_standalone_tree(paths: NodePaths, config: ClusterConfig, log: Log) -> None:
     """Quarantine the tree of a standalone host that an administrator has manually added to a cluster's nodelist.
 
-    Call this before the daemon starts, because the cluster must not receive the host's files. Raises OSError and
-    StoreBusy.
+    Call this before the daemon starts, because the cluster must not receive the host's files.
+    Raises StoreBusy if a daemon is using the store, and OSError if a file operation fails.
     """
     if len(config.transport.nodes) == 1:
         return
@@ -112,9 +115,9 @@ def find_guests(paths: NodePaths) -> dict[int, str]:
 
 
 def read_state(paths: NodePaths) -> TreeState | None:
-    """Return the current tree, or None if there is no store. The daemon must not be running.
+    """Read the current tree from disk, or return None if there is no store. The daemon must not be running.
 
-    Raises OSError, and DatabaseDamaged or ValueError if the store is damaged.
+    Raises DatabaseDamaged or ValueError if the store is damaged, and OSError if it cannot be read.
     """
     root = paths.state / "store"
     with paths.owner_rights():
@@ -124,7 +127,7 @@ def read_state(paths: NodePaths) -> TreeState | None:
 
 
 def _load(path: Path) -> tuple[TreeState, LogPosition]:
-    """Return the state of a generation and the end of its log."""
+    """Load one generation of the store from disk. Return its tree and the position at which its log ends."""
     database = Database(path / "tree.db")
     try:
         loaded = database.load()
@@ -161,7 +164,10 @@ def quarantine_replaced_store(paths: NodePaths, old: Path, reason: str) -> str |
 
 
 def _move(old: Path, root: Path, reason: str) -> str | None:
-    """Move every generation of a store to the quarantined data of `root`. Return the id of the last one."""
+    """Move every generation of the store `old` into the quarantine of the store `root`.
+
+    Return the quarantine id of the last generation, or None if there were none.
+    """
     kept = None
     for number in generations.list_numbers(old):
         path = generations.generation_path(old, number)

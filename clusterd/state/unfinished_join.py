@@ -1,8 +1,9 @@
 """Resolves an interrupted join whose command is no longer running. The daemon or the next command calls this module.
 
 A join is complete when the cluster gives the new node its vote (server/admission/admission.py). A node with a vote
-keeps its new files. A node without a vote restores the previous files: immediately if it was removed, otherwise after
-JOIN_DEADLINE. If the vote was requested but no reply arrived, the node must first contact the other nodes.
+keeps its new files. A node without a vote restores its previous files after JOIN_DEADLINE, or immediately if it has
+been removed from the cluster. If the node requested its vote but received no reply, it must first contact the other
+nodes to find out whether it has one.
 """
 
 from __future__ import annotations
@@ -27,10 +28,10 @@ def quarantine_reason(cluster: str) -> str:
 
 
 def restore_at_start(paths: NodePaths, log: Callable[[str], object]) -> bool:
-    """Restore the previous files if the new ones are incomplete. Call this before the daemon starts.
+    """Restore this host's previous files if an interrupted join has left the new ones incomplete.
 
-    The missing files will never be written, because the join command is no longer running. Return False if there is no
-    previous configuration to start with. Raises OSError.
+    Call this before the daemon starts. The missing files will never be written, because the join command is no longer
+    running. Return False if there is no previous configuration to start with. Raises OSError.
     """
     swap = FileSwap(paths)
     if not swap.pending or swap.complete or not swap.lock():

@@ -106,7 +106,10 @@ def command(
 
 
 async def serve(listening: limits.LimitedSocket, path: str, names: list[str], log: Log) -> int:
-    """Serve until the process receives a signal. Return the exit code. names: further host names of this node."""
+    """Serve HTTPS until the process receives SIGTERM or SIGINT. Return the exit code.
+
+    names: additional host names of this node.
+    """
     loop, stop = asyncio.get_running_loop(), asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
@@ -160,9 +163,9 @@ async def _keep_certificate_current(
 
 
 async def _wait_for_change(client: AsyncClient, node: str, revision: int, seconds: float) -> None:
-    """Wait for up to `seconds` until a certificate or configuration newer than `revision` is in the tree.
+    """Wait up to `seconds` for this node's certificate or the cluster configuration to change after `revision`.
 
-    A new configuration may change the names of the node and the cluster. Raises ClientError.
+    The configuration is watched because it contains the names of the node and the cluster. Raises ClientError.
     """
 
     async def another(path: str) -> None:
@@ -214,7 +217,7 @@ class Server(uvicorn.Server):
         await self.serve([listening])
 
     async def startup(self, sockets: list[socket.socket] | None = None) -> None:
-        """Accept connections through an Entrance, because uvicorn cannot serve both HTTP and HTTPS on one port."""
+        """Accept connections with a custom listener, because uvicorn cannot serve HTTP and HTTPS on one port."""
         await super().startup([])
         self._entrances = [
             Entrance(
@@ -237,7 +240,10 @@ class Server(uvicorn.Server):
         self._stopping.set()
 
     async def main_loop(self) -> None:
-        """Wait for `stop`. This replaces uvicorn's loop, which polls ten times per second and updates the date."""
+        """Wait until `stop` is called.
+
+        This replaces uvicorn's main loop, which wakes up ten times per second and keeps the Date header current.
+        """
         await self._stopping.wait()
 
     @contextlib.contextmanager

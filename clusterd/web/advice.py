@@ -23,7 +23,11 @@ def is_in_cluster(status: Status) -> bool:
 
 
 def suggest_growth(status: Status) -> Literal["", "first", "second"]:
-    """Return `first` for a one-node cluster, `second` for two nodes that need a third vote to survive a failure."""
+    """Return which suggestion to show about growing the cluster, or "" for none.
+
+    The result is "first" for a one-node cluster, and "second" for two nodes that need a third vote to survive a
+    failure.
+    """
     if not is_in_cluster(status) or not status["quorum"]["quorate"]:
         return ""
     if len(status["nodes"]) == 1:
@@ -34,7 +38,7 @@ def suggest_growth(status: Status) -> Literal["", "first", "second"]:
 
 
 def find_missing(status: Status, links: Sequence[Link]) -> list[dict[str, Any]]:
-    """Return the offline nodes if their return can restore quorum, each with the time it was last reachable."""
+    """Return the offline nodes, each with the time it was last reachable. The list is empty while there is quorum."""
     if status["quorum"]["quorate"] or not is_in_cluster(status):
         return []
     return [{**node, "silent_since": silent_since(node, links)} for node in status["nodes"] if not node["online"]]

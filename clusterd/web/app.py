@@ -1,9 +1,11 @@
 """Combines the web service's routes, and protects the pages against other websites.
 
 A browser sends its cookie with every request, even one that another website triggered. Requests that change something
-must therefore come from our own pages, even if they have no cookie. Otherwise, another website could log its visitors
-in as another user, or use their browsers to guess passwords. The host name in the URL must belong to this node, because
-another website could point its own name at this node (DNS rebinding).
+must therefore come from our own pages. This also applies to requests without a cookie. Otherwise, another website could
+log its visitors in as another user, or use their browsers to guess passwords.
+
+The host name in the URL must belong to this node, because another website could point its own name at this node (DNS
+rebinding).
 """
 
 from __future__ import annotations
@@ -80,9 +82,9 @@ def make_app(routes: list[BaseRoute], is_own_name: Callable[[str], bool]) -> ASG
 
 
 class Protection:
-    """ASGI middleware that adds HEADERS to all responses and refuses requests caused by other websites.
+    """ASGI middleware that adds HEADERS to all responses and refuses requests triggered by other websites.
 
-    Joining hosts and API clients send neither cookies nor the headers of browsers, so the checks do not concern them.
+    Joining hosts and API clients are not affected by these checks, because they send no cookies or browser headers.
     """
 
     def __init__(self, app: ASGIApp, is_own_name: Callable[[str], bool]) -> None:
@@ -133,7 +135,10 @@ class Protection:
 
 
 def _size_of_head(scope: Scope) -> int:
-    """Return the size of the URL and headers in bytes. The HTTP parser limits it only if they arrive in pieces."""
+    """Return the size of a request's URL and headers in bytes.
+
+    The HTTP parser enforces its own size limit only if the headers arrive in several pieces.
+    """
     headers = sum(len(name) + len(value) for name, value in scope["headers"])
     return len(scope["path"]) + len(scope["query_string"]) + headers
 
@@ -145,7 +150,10 @@ def _refuse(request: Request, error: ClientError, status: int) -> Response:
 
 
 def _is_same_origin(request: HTTPConnection) -> bool:
-    """Return True if one of our own pages has sent the request. Old browsers send only the header Origin."""
+    """Return True if the request comes from one of our own pages.
+
+    The Sec-Fetch-Site header decides this. Old browsers do not send it, so their Origin header is used instead.
+    """
     site = request.headers.get("sec-fetch-site")
     if site is not None:
         return site == "same-origin"

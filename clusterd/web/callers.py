@@ -47,9 +47,9 @@ def credential_of(request: HTTPConnection) -> str:
 
 
 class Callers:
-    """Opens connections to the daemon for the users of requests.
+    """Opens connections to the daemon on behalf of the users who send HTTP requests.
 
-    path:        the daemon's socket.
+    path:        the path of the daemon's socket.
     on_admitted: called with the address of a user who has sent a valid credential.
     """
 
@@ -59,7 +59,10 @@ class Callers:
 
     @contextlib.asynccontextmanager
     async def client_for(self, request: HTTPConnection) -> AsyncIterator[AsyncClient]:
-        """Connect to the daemon with the permissions of the request's user. Raises NotLoggedIn and ClientError."""
+        """Connect to the daemon with the permissions of the request's user.
+
+        Raises NotLoggedIn if the request has no credential, and ClientError if the connection fails or is denied.
+        """
         credential, address = credential_of(request), address_of(request)
         async with AsyncClient(self._path, name="clusterd-web", credential=credential, origin=address) as client:
             await client.connect()
@@ -67,7 +70,7 @@ class Callers:
             yield client
 
     async def wait_until_revoked(self, request: HTTPConnection, permission: str, timeout: float | None = None) -> bool:
-        """Return when the request's user no longer has a permission. See `revocation.wait_until_revoked`."""
+        """Wait until the request's user loses `permission`. See `revocation.wait_until_revoked`."""
         return await wait_until_revoked(self._path, credential_of(request), permission, timeout)
 
 

@@ -1,4 +1,4 @@
-"""Reads which API tokens are in use and which nodes have their own certificate, for the pages."""
+"""Reads which API tokens are in use and which nodes have a custom certificate, for the web interface."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from clusterd.paths import API_TOKENS, own_certificate_path
 
 
 async def read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, float]:
-    """Return API token -> Unix time of its last use on any node since the nodes have started."""
+    """Return the Unix time at which each API token was last used on any node. Nodes lose these times on restart."""
     values = []
     for node in status["nodes"]:
         with suppress(NotFound):
@@ -22,7 +22,7 @@ async def read_token_uses(cluster: AsyncClient, status: Status) -> dict[str, flo
 
 
 async def find_own(cluster: AsyncClient, status: Status) -> list[str]:
-    """Return the nodes that have their own certificate."""
+    """Return the names of the nodes that have a custom certificate."""
     found = []
     for node in status["nodes"]:
         with suppress(NotFound):
@@ -32,7 +32,10 @@ async def find_own(cluster: AsyncClient, status: Status) -> list[str]:
 
 
 async def find_affected(cluster: AsyncClient, status: Status, removed: str) -> list[str]:
-    """Return the certificate warnings that `clusterctl node remove` prints before it removes the node `removed`."""
+    """Return the warnings that `clusterctl node remove` prints about replacing the certificate authority.
+
+    removed: the name of the node that is about to be removed.
+    """
     uses = await read_token_uses(cluster, status)
     with suppress(Denied, NotFound):
         tokens = {entry["path"].rpartition("/")[2] for entry in (await cluster.ls(API_TOKENS))["entries"]}

@@ -13,16 +13,20 @@ WIDTH, HEIGHT = 150, 24
 
 
 class Chart(NamedTuple):
-    """A line chart. points: the coordinates for an SVG polyline. text: a summary for screen readers."""
+    """A line chart.
+
+    points: the coordinates for an SVG polyline.
+    text:   a summary for screen readers.
+    """
 
     points: str
     text: str
 
 
 def draw(name: str, samples: Sequence[tuple[float, float]]) -> Chart | None:
-    """Return a chart of fractions from 0 to 1, or None if there are fewer than two.
+    """Return a line chart of values between 0 and 1, or None if there are fewer than two samples.
 
-    samples: (Unix time, fraction), oldest first.
+    samples: pairs of Unix time and value, oldest first.
     """
     if len(samples) < 2:
         return None

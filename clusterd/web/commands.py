@@ -63,11 +63,11 @@ class Command:
 
     line:    the command line, as a user would type it.
     status:  the exit status, or None while the command runs.
-    about:   what the page needs to show the result, such as the URL to return to.
-    again:   the worker request to repeat if the outcome is unknown. It has an operation id, so the change is made at
-             most once.
+    about:   data that the page needs to show the result, such as the URL to return to.
+    again:   the request to send to a worker again if the outcome is unknown. This request has an operation id, so the
+             change is made at most once.
     asked:   True if an earlier attempt with the same operation id ended with an unknown outcome.
-    session: the name of the session that started the command.
+    session: the name of the login session that started the command.
     """
 
     user: str
@@ -129,7 +129,10 @@ class Commands:
         return command
 
     def find_last(self, ident: str, ticket: str) -> Command | None:
-        """Return a recent command if it was started in this ticket's session, or None. The ticket may have expired."""
+        """Return a recent command, or None unless it was started in the login session that `ticket` belongs to.
+
+        An expired ticket is accepted too.
+        """
         command = self._kept.get(ident)
         if command is None or command.session != _session_of(ticket) or time.time() > command.started + LAST_SHOWN:
             return None
@@ -145,12 +148,12 @@ class Commands:
         asked: bool = False,
         unlimited: bool = False,
     ) -> Command:
-        """Start a command and return it immediately.
+        """Start a command and return its `Command` object without waiting for it to end.
 
-        line:       the command line that does the same, as shown to the user.
-        asked:      see Command.
-        unlimited:  TIMEOUT does not apply.
-        Raises LimitExceeded and UsageError.
+        line:      the equivalent command line, as shown to the user.
+        asked:     True if an earlier attempt with the same operation id ended with an unknown outcome.
+        unlimited: True to let the command run for longer than TIMEOUT.
+        Raises LimitExceeded if too many commands are running, and UsageError if a value contains a NUL character.
         """
         _check_values(order)
         if len(self._tasks) >= MAX_RUNNING:
@@ -168,14 +171,17 @@ class Commands:
         return command
 
     def running_in(self, session: str) -> list[asyncio.Task[None]]:
-        """Return the tasks of the commands that were started in a session. session: any of its tickets."""
+        """Return the tasks of the running commands that were started in a login session.
+
+        session: any ticket of that session.
+        """
         name = _session_of(session)
         return [task for task, caller in self._tasks.items() if _session_of(caller.credential) == name]
 
     async def run(self, caller: Caller, order: Order) -> Command:
-        """Run a short command, such as a dry run, and return it when it has ended. See `start`.
+        """Run a short command, such as a dry run, and return its `Command` object once it has ended. See `start`.
 
-        If the caller is cancelled, the command is killed. Raises UsageError.
+        If the calling task is cancelled, the command is killed. Raises UsageError if a value contains a NUL character.
         """
         _check_values(order)
         command = Command(caller.name, "", {})
@@ -191,7 +197,10 @@ class Commands:
     async def _run(
         self, command: Command, caller: Caller, order: Order, timeout: float | None, last: float = 0.0
     ) -> None:
-        """Run a command. last: the grace period in seconds before the worker is killed on cancellation or timeout."""
+        """Run a command in a worker process.
+
+        last: the grace period in seconds before the worker is killed after a cancellation or timeout.
+        """
         environment = {
             **module_environment(),
             "CLUSTERD_SOCKET": self._path,

@@ -13,7 +13,10 @@ _CONTEXT = 3
 
 
 class DiffLine(NamedTuple):
-    """A line of a diff. kind: `added`, `removed`, `plain`, or `place` for a hunk header with line numbers."""
+    """One line of a diff.
+
+    kind: `added`, `removed`, `plain` for a context line, or `place` for a hunk header with line numbers.
+    """
 
     kind: str
     text: str
@@ -53,7 +56,7 @@ def _differences(old: Sequence[str], new: Sequence[str]) -> Iterator[DiffLine]:
 def _groups(old: Sequence[str], new: Sequence[str]) -> Iterator[Sequence[tuple[str, int, int, int, int]]]:
     """Return the changes with their context, as `SequenceMatcher.get_grouped_opcodes` does.
 
-    Equal lines at both ends are skipped first, because the time grows with the square of the number of lines.
+    Identical lines at the start and the end are skipped first, because the comparison takes quadratic time.
     """
     from difflib import SequenceMatcher
 

@@ -50,7 +50,8 @@ class DiscoveryServer(asyncio.DatagramProtocol):
 async def serve_discovery(address: str, port: int) -> AsyncIterator[DiscoveryServer]:
     """Answer discovery queries inside the `with` block. Do nothing if another process is using the port.
 
-    address: where the web service listens. If it is a loopback address, as in a lab, other hosts get no answer.
+    address: the address on which the web service listens. With a loopback address, as in a test cluster, other hosts
+             get no answer.
     """
     loop = asyncio.get_running_loop()
     local = address if address.startswith("127.") else "0.0.0.0"  # only the latter receives broadcasts

@@ -117,11 +117,13 @@ class Entrance:
 
 
 def answer_plain_request(head: bytes, local: str, is_own_name: Callable[[str], bool]) -> bytes:
-    """Return the response to a plain HTTP request, given its first bytes. A redirect always points to this node.
+    """Return the response to a plain HTTP request: a redirect to HTTPS on this node, or an error.
 
-    Only requests for pages are redirected. A program that sends a secret without TLS must fail, so that it is noticed.
+    Only requests for pages are redirected. A request with an Authorization header fails, so that the user notices that
+    a program is sending a secret without TLS.
 
-    local: the address and port at which the request has arrived.
+    head:  the first bytes of the request.
+    local: the local address and port on which the request arrived.
     """
     request = _REQUEST.match(head)
     if request is None or b"\nauthorization:" in head.lower():

@@ -1,7 +1,7 @@
-"""Converts files to the text of a form and back, without changing a byte that the user has not changed.
+"""Converts file content to the text of a web form and back, preserving every byte that the user has not edited.
 
-Browsers send every line of a text field with the line ending CR LF. Therefore the form also contains the file's own
-line ending. Files with several kinds of line endings cannot be edited in a browser.
+Browsers submit all lines of a text field with CR LF endings. The form therefore also records which line ending the file
+uses. Files with mixed line endings cannot be edited in a browser.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def text_of(data: bytes) -> str | None:
 
 
 def ending_of(text: str) -> str | None:
-    """Return the key in ENDINGS of a text's line ending, or None if it has several kinds."""
+    """Return a text's line ending as a key of ENDINGS, or None if the text has mixed line endings."""
     if "\r" not in text:
         return "lf"
     crlf = text.count("\r\n")
@@ -32,6 +32,9 @@ def ending_of(text: str) -> str | None:
 
 
 def data_of(text: str, ending: str) -> bytes:
-    """Convert text from a browser's form to file content. ending: the file's line ending, as a key in ENDINGS."""
+    """Convert text from a browser's form to file content.
+
+    ending: the line ending that the file uses, as a key of ENDINGS.
+    """
     plain = text.replace("\r\n", "\n").replace("\r", "\n")
     return plain.replace("\n", ENDINGS.get(ending, "\n")).encode("utf-8", "replace")

@@ -20,7 +20,10 @@ def with_unit(number: str, unit: str) -> str:
 
 
 def plain_time(then: float, dated: bool = True) -> str:
-    """Return a time as text, with its date if it is not today. dated: see `clock_time`."""
+    """Format a time as plain text, including the date unless it is today.
+
+    dated: False to omit the date, because a heading already shows it.
+    """
     return format_moment(then, _CLOCK) if dated else time.strftime(_CLOCK, time.localtime(then))
 
 
@@ -44,23 +47,23 @@ def duration(seconds: float | None) -> str:
 
 
 def countdown(until: float, now: float) -> str:
-    """Return the time until a moment as minutes and seconds, in the same form as static/live.js."""
+    """Format the time left before `until` as minutes and seconds, in the same way as static/live.js."""
     minutes, seconds = divmod(max(0, round(until - now)), 60)
     return f"{minutes}:{seconds:02}"
 
 
 def milliseconds(seconds: float | None) -> str:
-    """Return a short time such as a latency in milliseconds."""
+    """Format a short duration, such as a latency, in milliseconds."""
     return UNKNOWN if seconds is None else format_milliseconds(seconds).replace(" ", _NO_BREAK)
 
 
 def link_speed(megabits: int) -> str:
-    """Return the speed of a network interface, given in Mbit/s."""
+    """Format the speed of a network interface. The argument is in Mbit/s."""
     return f"{megabits / 1000:g} Gbit/s" if megabits >= 1000 else f"{megabits} Mbit/s"
 
 
 def size(count: float | None) -> str:
-    """Return a number of bytes with a binary unit."""
+    """Format a number of bytes with a binary unit, such as KiB."""
     return UNKNOWN if count is None else format_size(count, "bytes").replace(" ", _NO_BREAK)
 
 
@@ -69,7 +72,7 @@ def percent(fraction: float | None) -> str:
 
 
 def with_code(text: str) -> Markup:
-    """Return a text in which `commands` are marked as code."""
+    """Convert text to HTML, rendering the parts between backticks as code."""
     parts = text.split("`")
     marked = [Markup("<code>{}</code>").format(part) if place % 2 else escape(part) for place, part in enumerate(parts)]
     return Markup("").join(marked)

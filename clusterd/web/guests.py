@@ -10,7 +10,7 @@ VIRTUAL_MACHINES, CONTAINERS = "Virtual machines", "Containers"
 
 
 async def read_guests(cluster: AsyncClient, node: str) -> dict[str, list[int]]:
-    """Return the kinds of guests that a node has, each with the sorted numbers of its guests.
+    """Return the sorted ids of a node's guests, grouped into virtual machines and containers.
 
     Raises Failed while the daemon cannot read the files.
     """

@@ -1,6 +1,7 @@
-"""Keeps the one-time tokens that users of the pages have created for new hosts.
+"""Stores the one-time join tokens that web users have created for new hosts.
 
-A token is visible only to the user who created it, and is deleted when it expires. The cluster stores only its digest.
+A token is visible only to the user who created it, and is deleted when it expires. The cluster itself stores only a
+digest of the token.
 """
 
 from __future__ import annotations
@@ -14,13 +15,13 @@ MAX_KEPT = 100
 
 @dataclass(slots=True)
 class Invitation:
-    """A one-time token for a new host.
+    """A one-time join token for a new host.
 
-    user:        the user who created it.
-    token:       "" after it has expired.
-    expires:     Unix time at which the token expires.
+    user:        the user who created the token.
+    token:       the token itself, or "" after it has expired.
+    expires:     the Unix time at which the token expires.
     address:     this node's address for `clusterctl join`, with the port if it is not the default.
-    fingerprint: that of this node's certificate.
+    fingerprint: the fingerprint of this node's certificate.
     join_info:   the string that `clusterctl join-info` prints.
     members:     the ids of the cluster's nodes when the token was created.
     """
@@ -56,7 +57,7 @@ class Invitations:
             del self._kept[next(iter(self._kept))]
 
     def find(self, ident: str, user: str) -> Invitation | None:
-        """Return a user's invitation, or None if this process does not know it."""
+        """Return the invitation with this id, or None if it is unknown to this process or belongs to another user."""
         self._delete_expired()
         found = self._kept.get(ident)
         return found if found is not None and found.user == user else None

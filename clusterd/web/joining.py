@@ -109,13 +109,13 @@ async def _forward(
     request: Request,
     ours: Mapping[str, Any],
 ) -> Response:
-    """Check a request and forward it to the daemon.
+    """Validate a joining host's request and forward it to the daemon.
 
-    The check is needed because the daemon closes the connection after some malformed requests, such as those with very
-    long lists. This would interrupt all joining hosts.
+    Some malformed requests, such as those with very long lists, make the daemon close the connection. Without the
+    validation, one such request would interrupt all joining hosts.
 
-    kind: the daemon's model of the request.
-    ours: fields that this service sets, overriding those in the request.
+    kind: the pydantic model that the daemon uses for this request.
+    ours: fields that the web service sets, overriding those in the request.
     """
     try:
         arguments = {**await _body(request), **ours}

@@ -1,10 +1,12 @@
 """Limits the number and duration of connections, so that no host can keep others from joining.
 
-A connection ends after one request, which must arrive in time. At the limit, a new connection replaces an old one
-instead of being refused. The server picks the network with the most connections, then the busiest address in it, and
-closes that address's oldest connection. Hosts and users that have sent a valid secret lose their connections last.
+A connection ends after one request, which must arrive in time. When the limit is reached, a new connection replaces an
+old one instead of being refused. The server picks the network with the most connections, then the busiest address in
+it, and closes that address's oldest connection. Hosts and users that have sent a valid secret lose their connections
+last.
 
-A connection from a trusted reverse proxy is attributed to the proxy's client once the request has named that client.
+A connection from a trusted reverse proxy counts toward the limit of the client behind the proxy, once the request has
+identified that client.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ _TCP_CLOSE = 7  # from linux/tcp_states.h
 
 
 class Origin(NamedTuple):
-    """The address of a connection's client, and the groups of addresses that it belongs to."""
+    """The address of a connection's client, and the address ranges under which its connections are counted."""
 
     network: str
     counted: str
@@ -78,13 +80,19 @@ class LimitedSocket(socket.socket):
         return made, address
 
     def count_for_client(self, proxy: tuple[str, int], client: str) -> None:
-        """Attribute a proxy's connection to the address of its client. proxy: the proxy's address and port."""
+        """Count a reverse proxy's connection toward the limit of the client behind the proxy.
+
+        proxy: the proxy's address and port.
+        """
         connection = self._proxied.pop(proxy, None)
         if connection is not None and self._origins.pop(connection, None) is not None:
             self._count(connection, Origin.parse(client), MAX_PER_ADDRESS)
 
     def _count(self, connection: socket.socket, origin: Origin, most: int) -> None:
-        """Register a connection, closing another one if a limit is reached. most: the limit for its address."""
+        """Register a connection, and close another one if a limit is reached.
+
+        most: the maximum number of connections from this connection's address.
+        """
         others = {one: other for one, other in self._origins.items() if _is_open(one)}
         same = {one: other for one, other in others.items() if other.counted == origin.counted}
         if len(same) >= most:

@@ -18,7 +18,10 @@ from transport.ids import FIRST_PORT
 
 
 class LinkSettings(NamedTuple):
-    """A configured link. addresses: node name -> address."""
+    """A configured link.
+
+    addresses: each node's address on this link, by node name.
+    """
 
     addresses: Mapping[str, str]
     port: int
@@ -26,7 +29,7 @@ class LinkSettings(NamedTuple):
 
 
 async def read_links(cluster: AsyncClient, status: Status) -> dict[int, LinkSettings]:
-    """Return link number -> its settings, or nothing if this version cannot read the configuration."""
+    """Return the settings of each link, by link number. The result is empty if the configuration cannot be parsed."""
     try:
         draft = ConfigDraft((await cluster.config_text())["text"].encode())
     except ConfigError:
@@ -48,7 +51,7 @@ async def read_networks(cluster: AsyncClient, status: Status) -> list[SharedNetw
 
 
 async def read_speeds(cluster: AsyncClient, status: Status) -> dict[str, dict[str, int]]:
-    """Return node name -> interface -> its speed in Mbit/s, if the node has published it."""
+    """Return the interface speeds in Mbit/s that the nodes have published, by node name and interface name."""
     speeds = {}
     for node in status["nodes"]:
         with suppress(NotFound):
@@ -57,7 +60,7 @@ async def read_speeds(cluster: AsyncClient, status: Status) -> dict[str, dict[st
 
 
 async def read_addresses(cluster: AsyncClient, node: str) -> list[InterfaceAddress]:
-    """Return the addresses that a node has published. New ones appear within a minute."""
+    """Return the IP addresses that a node has published. A newly added address appears within a minute."""
     try:
         return decode_published((await cluster.value(ADDRESSES, node))["data"])
     except NotFound:

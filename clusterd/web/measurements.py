@@ -64,7 +64,7 @@ class Measurements:
         self._free = asyncio.Semaphore(_MAX_PARALLEL)
 
     async def read(self, networks: list[Targets]) -> dict[Targets, NetworkQuality]:
-        """Return the known results, and start measuring the others."""
+        """Return the cached results for these networks, and start a measurement where a result is missing or old."""
         now = time.monotonic()
         for targets in networks[:MAX_KEPT]:
             measured, _ = self._results.get(targets, (-REPEAT_AFTER, None))

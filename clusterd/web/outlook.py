@@ -27,7 +27,7 @@ def predict_losses(status: Status) -> dict[int, bool]:
 
 
 async def predict_removal(cluster: AsyncClient, status: Status, removed: int) -> str:
-    """Return the verdict that the cluster will have without a node, or "" if it cannot be predicted.
+    """Predict the cluster's quorum and fault tolerance after a node's removal. Return a summary, or "" if unknown.
 
     Only the votes are known in advance. The result is therefore "" if a node's store currently limits fault tolerance.
     It is also "" with an arbiter, because the arbiter's votes depend on the number of nodes.

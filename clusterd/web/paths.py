@@ -20,7 +20,10 @@ MAX_FIGURES = 12
 
 
 class Path(NamedTuple):
-    """A path that needs attention, as the node `source` reports it. source, target: names of nodes."""
+    """A faulty network path between two nodes, as reported by the source node.
+
+    source, target: the names of the two nodes.
+    """
 
     source: str
     target: str
@@ -29,13 +32,13 @@ class Path(NamedTuple):
 
 
 class NetworkMap(NamedTuple):
-    """All paths between the nodes.
+    """All network paths between the nodes.
 
     links:   the numbers of all links.
     faults:  the paths that are down or slow, worst first.
-    total:   number of reported paths.
-    silent:  names of the online nodes that have published no report, because their version is older.
-    reports: node id -> (peer, link) -> path. Contains only online nodes.
+    total:   the number of reported paths.
+    silent:  the names of the online nodes that have published no link report, because they run an older version.
+    reports: the paths that each online node has reported, by node id and then by (peer, link).
     """
 
     links: list[int]

@@ -28,12 +28,12 @@ class Proxies:
         return any(parsed in network for network in self._networks)
 
     def find_client(self, peer: str, headers: Iterable[str]) -> str:
-        """Return the address of the client of a connection from `peer`.
+        """Return the address of the actual client behind a connection from `peer`.
 
-        Each proxy appends the address of its own peer. So the client is the last entry that is not a listed proxy, and
-        it may have invented all entries before that one.
+        Each proxy appends the address that it received the request from to X-Forwarded-For. The client is therefore the
+        last address that is not a trusted proxy. Earlier addresses are ignored, because the client could forge them.
 
-        headers: the values of all headers X-Forwarded-For, in their order.
+        headers: the values of all X-Forwarded-For headers, in order.
         """
         client = peer
         for entry in reversed(",".join(headers).split(",")[-_MAX_HOPS:]):
@@ -47,7 +47,7 @@ class Proxies:
 
 
 class Forwarding:
-    """ASGI middleware that replaces the address of a listed proxy by that of its client.
+    """ASGI middleware that replaces a trusted reverse proxy's address with the address of the client behind it.
 
     on_forwarded: called with the proxy's address and port, and the client's address.
     """

@@ -1,8 +1,8 @@
-"""Renders pages from templates, and sends only their changed parts to browsers that already show them.
+"""Renders pages from templates. A browser that already shows a page receives only the parts that have changed.
 
-A template wraps everything that can change in parts: `{% call part("nodes") %} ... {% endcall %}`. An open page
-requests itself again after each change in the cluster. Its X-Parts header lists the digests of the parts that it shows,
-and the response contains only the parts that differ. Input fields must stay outside of parts.
+A template marks each region that can change as a part: `{% call part("nodes") %} ... {% endcall %}`. An open page
+repeats its request after each change in the cluster. The request's X-Parts header lists the digests of the parts that
+the page currently shows. The response contains only the parts that differ. Input fields must stay outside of parts.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ _HEADERS = {"cache-control": "no-store", "vary": "x-parts"}
 
 
 def make_environment(*folders: Path) -> jinja2.Environment:
-    """Return a Jinja environment with a snapshot of the templates in `folders`.
+    """Return a Jinja environment with an in-memory copy of the templates in `folders`.
 
-    A package upgrade replaces the files, but this process may keep running the old code until its node can restart.
+    The copy is needed because a package upgrade replaces the files while this process may still run the old code.
     """
     texts = {file.name: file.read_text(encoding="utf-8") for folder in folders for file in folder.iterdir()}
     environment = jinja2.Environment(

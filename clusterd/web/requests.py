@@ -24,7 +24,7 @@ def address_of(request: HTTPConnection) -> str:
 
 
 async def read_body(request: Request, most: int = MAX_BODY) -> bytes:
-    """Return the request's body. Raises UsageError if it is larger than `most` bytes or incomplete."""
+    """Return the request's body. Raises UsageError if the body is incomplete or larger than `most` bytes."""
     body = bytearray()
     try:
         async for piece in request.stream():
@@ -37,7 +37,10 @@ async def read_body(request: Request, most: int = MAX_BODY) -> bytes:
 
 
 async def read_form(request: Request, most: int = MAX_BODY) -> dict[str, str]:
-    """Return the fields of a submitted form with at most `most` bytes. Raises UsageError."""
+    """Return the fields of a submitted form.
+
+    Raises UsageError if the form is incomplete, is larger than `most` bytes, or has too many fields.
+    """
     body = await read_body(request, most)
     try:
         return dict(parse_qsl(body.decode("utf-8", "replace"), keep_blank_values=True, max_num_fields=MAX_FIELDS))
@@ -46,9 +49,9 @@ async def read_form(request: Request, most: int = MAX_BODY) -> dict[str, str]:
 
 
 async def while_connected(request: Request, work: Coroutine[Any, Any, _T]) -> _T:
-    """Return the result of `work`, but cancel it if the browser disconnects. The body must have been read before.
+    """Await `work` and return its result. If the browser disconnects first, cancel it and raise UsageError.
 
-    Raises UsageError if the browser has disconnected.
+    The request body must already have been read.
     """
     tasks = working, leaving = asyncio.create_task(work), asyncio.create_task(_wait_for_disconnect(request))
     try:

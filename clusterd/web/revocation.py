@@ -12,13 +12,14 @@ from clusterd.client import AsyncClient, ClientError, Denied
 
 
 async def wait_until_revoked(path: str, credential: str, permission: str, timeout: float | None = None) -> bool:
-    """Return True when the daemon refuses a credential, or its user has lost a permission.
+    """Wait until the daemon rejects a credential or its user loses `permission`, and then return True.
 
-    An open stream counts as a use of the session, so the ticket is renewed.
+    A session ticket is renewed while waiting, because an open stream counts as use of the session.
 
-    path:       the daemon's socket.
+    path:       the path of the daemon's socket.
     permission: "read" or "write".
-    timeout:    return False after this many seconds without an answer; long enough for a restart. None waits forever.
+    timeout:    return False if the daemon has not answered for this many seconds. It should be long enough for the
+                daemon to restart. None waits forever.
     """
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(timeout) as limit:

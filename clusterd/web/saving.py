@@ -40,11 +40,11 @@ class Attempt:
     """The result of an attempt to save a draft.
 
     saved:      True if the file now has the draft's content. `draft.revision` is then the file's new revision.
-    draft:      the draft for the next attempt. After a conflict, it has the other version's revision, so saving it
-                would replace that version.
+    draft:      the draft for the next attempt. After a conflict, it carries the revision of the conflicting version, so
+                saving it again would overwrite that version.
     error:      why the draft was not saved.
-    theirs:     after a conflict, the content that somebody else has written; None if they have removed the file.
-    difference: after a conflict, the lines that the draft would change in the other version.
+    theirs:     after a conflict, the content that somebody else has written, or None if they have removed the file.
+    difference: after a conflict, the diff from the conflicting version to the draft.
     """
 
     saved: bool
@@ -68,7 +68,7 @@ class Attempt:
 
 
 async def save(cluster: AsyncClient, draft: Draft, *, timeout: float = 10.0) -> Attempt:
-    """Save a draft if the file has not been changed since the user has seen it. Never raises ClientError."""
+    """Save a draft, unless the file has changed since the user loaded it. Never raises ClientError."""
     try:
         written = await cluster.cas(
             draft.path, draft.data, draft.revision, timeout=timeout, operation_id=draft.operation_id or None
@@ -86,7 +86,7 @@ async def save(cluster: AsyncClient, draft: Draft, *, timeout: float = 10.0) -> 
 
 
 async def _show_conflict(cluster: AsyncClient, draft: Draft, error: ClientError) -> Attempt:
-    """Compare the draft with the current version. If they are the same, the draft has been saved."""
+    """Compare the draft with the file's current version after a conflict. If they match, report the draft as saved."""
     theirs, revision = None, 0
     try:
         current = await cluster.cat(draft.path, linearizable=True)

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 class Section(NamedTuple):
     """A group of pages with one entry in the navigation menu.
 
-    templates: a directory whose templates can extend and import those of clusterd.
-    pages:     the path of a route -> its template and the function that loads its variables. The entry leads to the
-               first one.
-    dialogs:   as in clusterd/web/dialogs/table.py.
+    templates: a directory of templates, which can extend and import clusterd's own templates.
+    pages:     maps each URL path to its template and to the function that loads the template's variables. The menu
+               entry links to the first page.
+    dialogs:   the section's dialogs, in the same format as in clusterd/web/dialogs/table.py.
     """
 
     title: str

@@ -1,6 +1,6 @@
-"""Describes the settings of the cluster in words, with their present values.
+"""Provides readable descriptions of the cluster's settings, together with their current values.
 
-They are keys of corosync.conf. `clusterctl config set` changes them, and also those that are not listed here.
+Each setting is a key of corosync.conf. `clusterctl config set` can change any key, including those not listed here.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 
 
 class Setting(NamedTuple):
-    """A key of corosync.conf.
+    """Describes one key of corosync.conf.
 
     name:    a short, readable name.
     about:   an explanation of the setting's effect.
-    read:    returns the current value, in the file's notation.
-    unit:    the unit of a number.
-    choices: value -> its meaning. Other values are not possible.
+    read:    a function that returns the current value, as it would be written in corosync.conf.
+    unit:    the unit of a numeric value.
+    choices: maps each allowed value to its meaning, if the setting has a fixed set of values.
     """
 
     key: str
@@ -34,7 +34,10 @@ class Setting(NamedTuple):
 
 
 class SettingValue(NamedTuple):
-    """A setting with its present value. changed: True if the file contains it, False if the default applies."""
+    """A setting with its current value.
+
+    changed: True if corosync.conf sets the value, False if the default applies.
+    """
 
     setting: Setting
     value: str
@@ -123,9 +126,9 @@ SETTINGS = (
 
 @lru_cache(maxsize=2)  # open pages need them every few seconds
 def read_settings(text: str, node: int) -> tuple[SettingValue, ...]:
-    """Return the settings in a configuration. Raises ConfigError.
+    """Return the settings with their values in the configuration `text`. Raises ConfigError if it is invalid.
 
-    node: the id of a node in it.
+    node: the id of a node in the configuration's nodelist.
     """
     config = load_config(text.encode(), NodeSelector(id=node), active=True)
     return tuple(SettingValue(one, one.read(config), one.key in config.flat) for one in SETTINGS)

@@ -1,8 +1,9 @@
 """Loads the web service's certificates from the daemon, keeps them only in memory, and chooses one for each client.
 
-A node may have a custom certificate from its administrator, called its "own" certificate. A client gets that one if it
-requests one of its names (SNI). All other clients get the certificate from the cluster's authority. Joining hosts and
-other nodes request no name, so they never depend on the custom certificate.
+An administrator may install a custom certificate on a node, which the code calls the node's "own" certificate. A client
+receives it by requesting one of the names that it covers (SNI). All other clients receive the certificate signed by the
+cluster's certificate authority. Joining hosts and other nodes request no name, so they never depend on the custom
+certificate.
 """
 
 from __future__ import annotations
@@ -56,9 +57,11 @@ class Identity:
         return covers(self._names, host) or covers(self._other_names, host) or self._is_in_own_certificate(host)
 
     def context_for(self, address: str) -> ssl.SSLContext:
-        """Return the TLS settings for a client's address.
+        """Return the TLS context for a client at this address.
 
-        Nodes with version 0.3 ask for this node's name to open a terminal, and trust only the cluster's authority.
+        Other nodes always receive the certificate signed by the cluster's certificate authority, even if the custom
+        certificate covers this node's name. The reason is that nodes running version 0.3 request that name (SNI) when
+        they open a terminal, but trust only the cluster's authority.
         """
         if any(node["local"] and self._is_in_own_certificate(node["name"]) for node in self.nodes):
             address = canonical_address(address)
@@ -67,11 +70,13 @@ class Identity:
         return self.context
 
     async def refresh(self, client: AsyncClient) -> bool:
-        """Load the current certificates. Return True if one has changed.
+        """Load the node's current certificates. Return True if any of them has changed.
 
-        While a certificate and its key do not match, for example because an administrator is replacing them, the
-        previous certificate remains in use. Raises ClientError: NotFound if the tree has no certificate from the
-        cluster's authority, Failed if that one cannot be used.
+        A certificate and its key may not match, for example while an administrator is replacing them. The previous
+        certificate then remains in use.
+
+        Raises NotFound if the tree has no certificate signed by the cluster's certificate authority.
+        Raises Failed if that certificate cannot be used. Both errors are ClientErrors.
         """
         found = await client.web_identity()
         changed = await self._load_own(found.get("own_certificate"), found.get("own_key", ""))

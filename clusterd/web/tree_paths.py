@@ -1,4 +1,4 @@
-"""Extracts paths in the replicated tree from URLs such as `/files/nodes/hp1`, and refuses paths of private files."""
+"""Extracts file paths of the replicated tree from URLs such as `/files/nodes/hp1`. Private files are refused."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from clusterd.client import Denied, UsageError
 
 
 class TreePath(StringConvertor):
-    """The part of an address that is a path of the tree. Unlike starlette's `path`, it can contain line breaks."""
+    """A route converter for paths in the replicated tree. Unlike Starlette's `path`, it also matches line breaks."""
 
     regex = "(?s:.*)"
 
@@ -32,12 +32,18 @@ def is_secret(path: str) -> bool:
 
 
 def tree_path(request: Request) -> str:
-    """Return the normalized tree path from the request's URL. Raises UsageError, and Denied for private files."""
+    """Return the normalized tree path from the request's URL.
+
+    Raises UsageError if the path is invalid or too long. Raises Denied if it refers to a private file.
+    """
     return normal_path(request.path_params.get("path", ""))
 
 
 def normal_path(path: str) -> str:
-    """Normalize a path in the same way as the daemon. Raises UsageError, and Denied for private files."""
+    """Normalize a tree path in the same way as the daemon.
+
+    Raises UsageError if the path is invalid or too long. Raises Denied if it refers to a private file.
+    """
     try:
         path = normalize(path)
     except ValueError as error:
@@ -50,7 +56,7 @@ def normal_path(path: str) -> str:
 
 
 def describe_path(path: str) -> Mapping[str, Any]:
-    """Return the template's variables for the path above a page: its directories with their paths."""
+    """Return the template variables for a page's breadcrumbs: the name and full path of each component of `path`."""
     parts = path.split("/") if path else []
     above = [(name, "/".join(parts[: place + 1])) for place, name in enumerate(parts)]
     return {"path_shown": path, "above": above}

@@ -1,6 +1,6 @@
-"""Reads forms that contain a whole file: `<form enctype="multipart/form-data">`, as browsers send it (RFC 7578).
+"""Reads file upload forms: `<form enctype="multipart/form-data">`, as browsers send it (RFC 7578).
 
-Such a form can be large. Therefore only a few are in memory at the same time, and others wait until one is done.
+These forms can be large, so only a few are held in memory at a time. Further uploads wait for their turn.
 """
 
 from __future__ import annotations
@@ -22,19 +22,25 @@ _FILE_NAME = re.compile(rb'filename="([^"\r\n]*)"')
 
 @dataclass(frozen=True, slots=True)
 class Upload:
-    """The fields of a form. files: field -> (the uploaded file's name without its directory, its content)."""
+    """The content of a submitted upload form.
+
+    files: field name -> (the uploaded file's name without its directory, the file's content).
+    """
 
     fields: dict[str, str] = field(repr=False)
     files: dict[str, tuple[str, bytes]] = field(repr=False)
 
 
 def body_limit(file_bytes: int) -> int:
-    """Return the size limit for a form with a file of this size. CR LF or base64 can make the file twice as large."""
+    """Return the maximum request size for a form that uploads a file of `file_bytes` bytes.
+
+    The limit allows for CR LF line endings or base64 encoding, which can double the file's size.
+    """
     return 2 * min(file_bytes, MAX_FILE) + MAX_BODY
 
 
 async def read_upload(request: Request, most: int) -> Upload:
-    """Return a submitted form with at most `most` bytes. Raises UsageError."""
+    """Read and parse a submitted form. Raises UsageError if it is invalid or larger than `most` bytes."""
     found = _BOUNDARY.match(request.headers.get("content-type", ""))
     if found is None:
         return Upload(await read_form(request, min(most, MAX_BODY)), {})

@@ -1,1 +1,1 @@
-"""Holds the workflows for guests. They ask the nodes' services for operations, report steps and never print."""
+"""Contains the workflows for guests. Each one runs operations on the nodes and reports its steps, but never prints."""

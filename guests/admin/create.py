@@ -30,12 +30,12 @@ _DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
 class NewGuest(NamedTuple):
     """The settings of a new guest. None selects the default.
 
-    memory:  in MiB.
-    disks:   the storage and the size in bytes of each disk.
-    image:   a file on this host whose content fills the first disk.
-    bridges: one for each network card, such as `vmbr0,tag=10`.
-    emulate: run without KVM.
-    demo:    install the tiny program of guests/config/counter.py.
+    memory:  the memory size in MiB.
+    disks:   the storage name and the size in bytes of each disk.
+    image:   a disk image on this host to import into the first disk.
+    bridges: the bridge of each network card, such as `vmbr0,tag=10`.
+    emulate: True to run without KVM.
+    demo:    True to install the small demo program from guests/config/counter.py.
     """
 
     name: str | None = None
@@ -105,7 +105,7 @@ async def create_guest(session: Session, vmid: int | None, node_name: str | None
 
 
 def _make_order(new: NewGuest, source: Source | None) -> dict[str, Any]:
-    """Return the fields of Order in guests/service/creation.py."""
+    """Return the request that creates a guest, with the fields of the class Order (guests/service/creation.py)."""
     given = {"name": new.name, "memory": new.memory, "cores": new.cores, "onboot": int(new.onboot)}
     keys = {key: str(value) for key, value in given.items() if value} | ({"kvm": "0"} if new.emulate else {})
     disks = list(new.disks)

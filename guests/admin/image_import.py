@@ -30,10 +30,10 @@ from guests.qemu.volumes import Volumes
 
 
 class Source(NamedTuple):
-    """An image to import.
+    """A disk image to import.
 
-    pinned: a path to its content that no other user can change.
-    size:   the size of the disk that it contains, in bytes.
+    pinned: the path from which to read the image. Other users cannot modify or replace the file that it refers to.
+    size:   the image's virtual size in bytes.
     """
 
     path: str
@@ -43,16 +43,19 @@ class Source(NamedTuple):
 
 
 def find_paths(socket: str) -> HostPaths:
-    """Return the directories of the node with this socket. A lab's node has them beside its socket."""
+    """Return the directories of clusterd-guests for the node that listens on `socket`.
+
+    In a lab, these directories are next to the socket.
+    """
     folder = Path(socket).absolute().parent
     is_lab = (folder / "guests/run").is_dir() and folder.stat().st_uid == os.geteuid()
     return HostPaths(folder if is_lab else None)
 
 
 def examine_image(paths: HostPaths, path: str, opened: ExitStack) -> Source:
-    """Detect an image's format and size. Refuse an image with backing files, which could be any files of this host.
+    """Detect an image's format and size. Refuse an image with backing files, which could be any files on this host.
 
-    opened: keeps the image pinned.
+    opened: an ExitStack that keeps the image open, so that the returned `pinned` path stays valid.
     """
     pinned = opened.enter_context(pin(path, follow=True))
     if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a backing file after the check
@@ -70,7 +73,7 @@ def examine_image(paths: HostPaths, path: str, opened: ExitStack) -> Source:
 
 
 def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> None:
-    """Fill an empty volume of `size` bytes. Raises ClientError and OSError."""
+    """Write the image `source` to an empty volume of `size` bytes. Raises ClientError or OSError on failure."""
     try:
         with Volumes(paths).pin(volume) as target, ExitStack() as opened:
             convert = partial(convert_image, *_prepare_qemu(paths, opened), ImageFile(source.pinned, source.format))
@@ -92,7 +95,10 @@ def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> 
 
 
 def _prepare_qemu(paths: HostPaths, opened: ExitStack) -> tuple[Launcher, str]:
-    """Return the launcher and the name for a helper QEMU. Users other than root run it in a temporary directory."""
+    """Return a Launcher and a name for starting a helper QEMU process.
+
+    If the user is not root, the helper keeps its files in a temporary directory.
+    """
     if os.geteuid() != 0 and not paths.in_lab:
         paths = HostPaths(Path(opened.enter_context(tempfile.TemporaryDirectory())))
     return Launcher(paths, Volumes(paths), lambda: None), f"import-{os.getpid()}"

@@ -33,9 +33,9 @@ class Transfer(NamedTuple):
 class Takeover(NamedTuple):
     """The risks that the user must accept before a guest is taken from a node that is off.
 
-    fenced:    the guest is protected, and its old node has had the time to kill it.
-    copy_time: Unix time of the copy that replaces its local disks; None if it has only shared disks.
-    protected: the guest starts automatically on its new node.
+    fenced:    True if the guest is protected and its old node has had enough time to kill it.
+    copy_time: Unix time of the copy that will replace the guest's local disks; None if all disks are shared.
+    protected: True if the guest will start automatically on its new node.
     """
 
     fenced: bool
@@ -108,7 +108,10 @@ class Taken(_Origin):
 async def migrate(
     session: Session, vmid: int, node: str, transfer: Transfer, *, online: bool, dry_run: bool
 ) -> Migrated | Unmoved:
-    """Move a guest and its local disks to `node`. online: move it even if it is running."""
+    """Move a guest and its local disks to `node`.
+
+    online: True to move the guest even if it is running.
+    """
     guest = await session.read_guest(vmid)
     if guest.node == node:
         return await _report_no_change(session, guest)
@@ -121,7 +124,10 @@ async def migrate(
 
 
 async def _report_no_change(session: Session, guest: Guest) -> Unmoved:
-    """Report that a guest is already on the wanted node. Raises NoQuorum, because only a quorate node can know that."""
+    """Report that a guest is already on the target node.
+
+    Raises NoQuorum if this node has no quorum, because the guest may then have moved without this node noticing.
+    """
     await tree.catch_up(session.cluster)
     session.report(f"guest {guest.vmid} is already on {guest.node}; nothing was changed")
     return {"id": guest.vmid, "node": guest.node, "changed": False}
@@ -138,9 +144,11 @@ def _describe_move(vmid: int, moved: _Route, dry_run: bool) -> str:
 
 
 async def drain(session: Session, node: str, target: str | None, transfer: Transfer, *, dry_run: bool) -> Drained:
-    """Move all guests away from `node`, the largest first. The result has an `error` for each guest that stays.
+    """Move all guests away from `node`, starting with the one that has the most memory.
 
-    target: the node that receives all guests, or None to choose the best node for each.
+    The result has an `error` for each guest that could not be moved.
+
+    target: the node that receives all guests, or None to choose the best node for each guest.
     """
     cluster = session.cluster
     source = (await tree.require_node(cluster, node))["name"]
@@ -170,7 +178,10 @@ async def drain(session: Session, node: str, target: str | None, transfer: Trans
 
 
 async def _move_away(session: Session, row: GuestRow, free: dict[str, int], options: dict[str, Any]) -> _Route:
-    """Move a guest to the best node that can run it. free: each node's free MiB; the guest's memory is subtracted."""
+    """Move a guest to the best node that can run it.
+
+    free: node name -> free memory in MiB. This function subtracts the guest's memory from the chosen node's entry.
+    """
     holders = {copy["node"] for copy in row["copies"]}
     refusal: ClientError = Failed("clusterd-guests is not running on any other node")
     needed = 0 if row["state"] == "stopped" else row["memory_mib"] or 0
@@ -201,10 +212,10 @@ async def take(
     *,
     dry_run: bool,
 ) -> Taken | Unmoved:
-    """Give a guest of the offline node `source` to another node.
+    """Reassign a guest from the offline node `source` to another node.
 
-    target:  the new owner, or None for the node with the newest copy.
-    confirm: called after the checks; raises ClientError unless the user accepts the risks.
+    target:  the new owner, or None to choose the node with the newest copy of the guest's disks.
+    confirm: called after the checks have passed. It must raise ClientError unless the user accepts the risks.
     """
     guest = await session.read_guest(vmid)
     if guest.node != source and target in (None, guest.node):
@@ -230,7 +241,10 @@ async def take(
 
 
 async def _choose_taker(session: Session, guest: Guest) -> str:
-    """Choose among the nodes that can run a guest: prefer the one with the newest copy, and then this node."""
+    """Choose the node that takes over a guest, from the nodes that can run it.
+
+    The node with the newest copy of the guest's disks is chosen. This node wins a tie.
+    """
     me, reports = (await tree.require_node(session.cluster))["name"], await read_reports(session.cluster)
     able = await read_takers(session.cluster, guest) or list(reports)
     copies = {name: reports[name].copies.get(guest.vmid, 0) for name in able if name in reports}

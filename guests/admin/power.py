@@ -1,4 +1,4 @@
-"""Starts and stops guests, and releases the guests of a restored cluster (clusterd/config/held_guests.py)."""
+"""Starts and stops guests, and lifts the hold on guests restored from a backup (clusterd/config/held_guests.py)."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Released(TypedDict):
 async def switch(
     session: Session, vmid: int, operation: Literal["start", "shutdown", "stop", "reset"], **arguments: Any
 ) -> Switched:
-    """Change a guest's power state. arguments: those of the operation in guests/service/power.py."""
+    """Start, shut down, stop or reset a guest. `arguments` are passed to the operation in guests/service/power.py."""
     guest, (state, outcome) = await session.read_guest(vmid), _OUTCOMES[operation]
     changed = (await session.ask_owner(guest, operation, **arguments))["changed"]
     session.report(f"guest {vmid} {outcome} on {guest.node}{'' if changed else '; nothing was changed'}")
@@ -48,10 +48,12 @@ async def switch(
 
 
 async def release(session: Session, confirm: Callable[[], Awaitable[None]], start: str, *, dry_run: bool) -> Released:
-    """Release all held guests, and start those that would start after a boot. Raises Failed if any does not start.
+    """Lift the hold on all guests restored from a backup, and start those that are set to start at boot.
 
-    confirm: raises ClientError unless the user confirms that the original cluster is off.
-    start:   the command that starts a single guest, for the hint.
+    Raises Failed if a guest does not start.
+
+    confirm: a callback that raises ClientError unless the user confirms that the original cluster is off.
+    start:   the command line for starting a single guest. It is suggested in the error's hint.
     """
     await session.catch_up()
     cluster, report = session.cluster, session.report

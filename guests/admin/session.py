@@ -1,4 +1,4 @@
-"""Connects a workflow to the services of the nodes, and reports their progress."""
+"""Connects a workflow to clusterd-guests on each node, and reports the progress of the operations running there."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ LOG_EVERY = 5
 
 
 class ProgressReport(Report, Protocol):
-    """A Report that also follows the operations that run on the nodes."""
+    """A Report that also receives the progress of the operations running on the nodes."""
 
     def on_progress(self, text: str) -> None:
-        """Report how far an operation has come. Each text replaces the previous one."""
+        """Report an operation's progress. Each text replaces the previous one."""
 
     def on_operations(self, count: int) -> None:
         """Report the number of running operations, whenever one starts or ends."""
@@ -54,7 +54,10 @@ class Session:
         return await tree.require_guest(self.cluster, vmid, linearizable=False)
 
     async def join_group(self) -> Exchange:
-        """Join the services' process group. Raises Denied, and Conflict if Proxmox VE manages the guests."""
+        """Join the process group through which clusterd-guests is called.
+
+        Raises Denied if the user may not change the cluster. Raises Conflict if Proxmox VE manages the guests.
+        """
         if self._exchange is None:
             (await self.cluster.connect()).check_change({})
             await require_own_management(self.cluster)
@@ -62,12 +65,18 @@ class Session:
         return self._exchange
 
     async def leave_group(self) -> None:
-        """Leave the process group until the next request. Call this before a prompt, or unread messages pile up."""
+        """Leave the process group until the next request.
+
+        Call this before prompting the user. Otherwise, unread messages pile up during the prompt.
+        """
         await self._membership.aclose()
         self._exchange = None
 
     async def ask(self, name: str, operation: str, /, *, quiet: bool = False, **arguments: Any) -> dict[str, Any]:
-        """Run an operation on the node `name`, and return its result. quiet: report only warnings."""
+        """Run an operation on the node `name`, and return its result.
+
+        quiet: True to report only warnings, and no steps or progress.
+        """
         exchange, node = await self.join_group(), await tree.require_node(self.cluster, name)
         timeout = PROGRESS_TIMEOUT + (arguments.get("timeout") or 0)
         reporters: dict[str, Callable[[str], None]] = {"warning": self.report.warn}
@@ -102,7 +111,7 @@ class Session:
             raise
 
     def abort(self) -> None:
-        """Ask the nodes to abort the running operations. Each `ask` still waits for its outcome."""
+        """Ask the nodes to abort the running operations. Pending calls to `ask` still wait for their results."""
         self.aborted = True
         self._cancelling = asyncio.gather(*(call.send("cancel") for call in self._calls))
 
@@ -112,7 +121,10 @@ class Session:
 
 
 async def _receive(call: Call, operation: str, timeout: float) -> Message:
-    """Wait for the next message. Raises OutcomeUnknown after `timeout` seconds, but lets the operation continue."""
+    """Wait for the next message of a call.
+
+    Raises OutcomeUnknown if none arrives within `timeout` seconds. The remote operation is not cancelled.
+    """
     try:
         async with asyncio.timeout(timeout):
             return await call.receive()

@@ -1,4 +1,4 @@
-"""Prepares a guest for the failure of its node: automatic restart, and copies of its local disks."""
+"""Prepares a guest for a node failure by setting up automatic restart and replication of its local disks."""
 
 from __future__ import annotations
 
@@ -56,7 +56,10 @@ class ReplicationStopped(TypedDict):
 
 
 async def protect(session: Session, guest: Guest, patience: int, *, dry_run: bool) -> Protected:
-    """Let other nodes restart a guest if its node fails. patience: the seconds that it survives without quorum."""
+    """Let other nodes restart a guest if its node fails.
+
+    patience: seconds without quorum after which the guest's node kills the guest.
+    """
     done = await session.ask_owner(guest, "protect", patience=patience, dry_run=dry_run)
     session.report(f"guest {guest.vmid} {'can be' if dry_run else 'is'} protected")
     return cast(Protected, {"id": guest.vmid, **done, "dry_run": dry_run})

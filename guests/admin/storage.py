@@ -1,4 +1,4 @@
-"""Maintains the list of the places in which root allows guests' volumes on this host (guests/qemu/allowed.py)."""
+"""Edits this host's allow list: the locations in which root permits guest volumes (guests/qemu/allowed.py)."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ class PlaceChanged(TypedDict):
 
 
 def list_storages(client: Client, *, is_host: bool) -> list[StorageRow]:
-    """Return this node's storages, followed by the allowed places that no storage uses.
+    """Return this node's storages, followed by the allowed locations that no storage uses.
 
-    is_host: False for a lab's node, which allows all storages.
+    is_host: False for a node in a lab, where all storages are allowed.
     """
     text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
     listed = allowed.read_allowed(paths.ALLOWED) if is_host else None
@@ -51,7 +51,10 @@ def list_storages(client: Client, *, is_host: bool) -> list[StorageRow]:
 
 
 def allow(given: str, *, dry_run: bool) -> PlaceChanged:
-    """Allow volumes in a directory, `lvm:GROUP` or `zfs:DATASET`. Raises UsageError for a system directory."""
+    """Add a location to this host's allow list for guest volumes. Raises UsageError if it is a system directory.
+
+    given: a directory, `lvm:GROUP` or `zfs:DATASET`.
+    """
     place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     if place not in listed and allowed.is_dangerous(place):
         text = f"{place} is a directory of the system, where volumes could give others control of this host"
@@ -60,7 +63,7 @@ def allow(given: str, *, dry_run: bool) -> PlaceChanged:
 
 
 def withdraw(given: str, *, dry_run: bool) -> PlaceChanged:
-    """Remove a place from the list. Its volumes stay."""
+    """Remove a location from the allow list. The volumes in that location are not deleted."""
     place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     place = given if given in listed else place  # it may have become a link
     return _save(place, listed, [one for one in listed if one != place], "withdrawn", dry_run)
@@ -72,7 +75,7 @@ def _require_root() -> None:
 
 
 def _resolve(given: str) -> str:
-    """Return a place in the form in which the list stores it. Raises Denied for users other than root."""
+    """Normalize a storage location to the form used in the allow list. Raises Denied unless the user is root."""
     _require_root()
     try:
         return call_within(_TIMEOUT, partial(allowed.resolve_place, given), "the place did not respond")
@@ -88,7 +91,10 @@ def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run
 
 
 def _find_place(storage: Storage) -> str:
-    """Return a storage's place. If its directory cannot be examined, assume that the path contains no links."""
+    """Return a storage's location in the form used in the allow list.
+
+    If the symbolic links in its path cannot be resolved, return the unresolved path.
+    """
     with suppress(ClientError):
         return call_within(_TIMEOUT, partial(allowed.place_of, storage), "")
     return os.path.normpath("/" + storage.location.lstrip("/"))
@@ -97,7 +103,7 @@ def _find_place(storage: Storage) -> str:
 def allow_configured(
     read: Callable[[], tuple[str, str]], report: Callable[[str], None], warn: Callable[[str], None], only_first: bool
 ) -> None:
-    """Add the storages of the tree to this host's list. See clusterd/admin/storages.py.
+    """Add the storages in storage.cfg to this host's allow list. See clusterd/admin/storages.py.
 
     read: returns the text of storage.cfg and this node's name.
     """
@@ -121,7 +127,10 @@ def allow_configured(
 
 
 def find_links(place: str) -> list[Path]:
-    """Return up to five of a storage's directories that are symbolic links. Version 0.3 followed such links."""
+    """Return up to five of a storage's directories that are symbolic links.
+
+    Version 0.3 followed such links, but the current version refuses them.
+    """
     with suppress(OSError):
         folders = [Path(place, name) for name in ("images", "template", "template/iso")]
         return [path for path in (*folders, *sorted(folders[0].glob("[0-9]*"))) if path.is_symlink()][:5]

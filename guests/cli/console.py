@@ -57,7 +57,7 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
 
 
 async def _relay(ui: Terminal, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
-    """Relay input and output. Return True when the guest's QEMU ends, and False when the user leaves."""
+    """Relay the console's input and output. Return True when QEMU exits, or False when the user detaches."""
 
     async def show() -> None:
         while (message := await call.receive()).kind != "done":
@@ -80,7 +80,7 @@ async def _relay(ui: Terminal, call: Call, keys: asyncio.Queue[bytes], reading: 
 
 
 async def _read_keys(keys: asyncio.Queue[bytes]) -> None:
-    """Queue standard input until the user presses Ctrl-O. The end of the input does not close the console."""
+    """Put standard input into the queue `keys` until the user presses Ctrl-O. EOF does not close the console."""
     loop, readable = asyncio.get_running_loop(), asyncio.Event()
     while sys.stdin is not None:
         with suppress(PermissionError):  # a file is always readable
@@ -100,7 +100,7 @@ async def _read_keys(keys: asyncio.Queue[bytes]) -> None:
 
 @contextmanager
 def _raw_terminal() -> Iterator[bool]:
-    """Pass every key to the guest, if standard input is a terminal. Yield True if it is."""
+    """Switch the terminal to raw mode, so that every key reaches the guest. Yield False if stdin is not a terminal."""
     if not os.isatty(0):
         yield False
         return

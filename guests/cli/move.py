@@ -26,7 +26,7 @@ _NETWORK, _TYPE = Value(parse_network), one_of("secure", "insecure")
 
 
 def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:
-    """Add the options of a migration. The function receives them as `transfer`."""
+    """Add the migration options to a command. The command's function receives them in its `transfer` argument."""
 
     @click.option("--network", metavar="CIDR", type=_NETWORK, help="copy over this network, such as 10.1.2.0/24")
     @click.option(

@@ -1,6 +1,6 @@
-"""qm: the commands of Proxmox VE for virtual machines, carried out by `clusterctl guest`. Source: qm(1).
+"""Implements Proxmox VE's `qm` command for virtual machines on top of `clusterctl guest`. Source: qm(1).
 
-As in Proxmox VE, every error exits with 255. Unlike there, a command works on any node.
+As in Proxmox VE, every error exits with 255. Unlike in Proxmox VE, a guest can be managed from any node.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ def show_config(vmid: int) -> int:
 
 
 def _state(state: str | None, since: int | None) -> str:
-    """Translate a state to Proxmox VE's terms, in which every guest with a process is running."""
+    """Translate a guest's state to the Proxmox VE status. Any guest with a QEMU process counts as `running`."""
     return "unknown" if state is None else "running" if since else "stopped"
 
 

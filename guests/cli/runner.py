@@ -27,7 +27,7 @@ other_node = argument("node", "the other node's name", MEMBER)
 
 
 class _Printer:
-    """Prints the reports of a session. While operations run, the first Ctrl-C asks the nodes to abort them."""
+    """Prints a session's progress. While operations are running, the first Ctrl-C asks the nodes to abort them."""
 
     def __init__(self, ui: Terminal, cluster: AsyncClient) -> None:
         self.session = Session(cluster, self)
@@ -71,7 +71,7 @@ class _Printer:
 
 
 def with_session(function: Callable[..., Awaitable[int | None]]) -> Callable[..., int]:
-    """Turn a coroutine function into a command's function. It receives a Session after the Terminal."""
+    """Wrap an async function as a command. The function is called with the Terminal and a new Session."""
 
     async def connect(ui: Terminal, values: dict[str, Any]) -> int:
         credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
@@ -106,7 +106,7 @@ async def ask_user(session: Session, question: str, yes: bool, option: str = "--
 
 
 def print_result(ui: Terminal, result: Mapping[str, object], *notes: str) -> None:
-    """Print a workflow's result if --json was given, and otherwise the notes."""
+    """Print a workflow's result as JSON if --json was given. Otherwise, print the lines in `notes`."""
     if ui.json:
         ui.print_json({**result, "steps": ui.done, "warnings": ui.warnings})
     elif notes:
@@ -114,6 +114,6 @@ def print_result(ui: Terminal, result: Mapping[str, object], *notes: str) -> Non
 
 
 def start_command(ui: Terminal, vmid: int | str) -> str:
-    """Return the command line that starts a guest, with the options that select this lab's node."""
+    """Return the command line that starts a guest, including --lab and --node if the user gave them."""
     options = [f"--{name} {value}" for name, value in (("lab", ui.lab), ("node", ui.node)) if value]
     return " ".join([command_name(), *options, f"guest start {vmid}"])

@@ -32,10 +32,10 @@ def list_storages(ui: Terminal) -> None:
 @_place
 @options.dry_run
 def allow(ui: Terminal, place: str, dry_run: bool) -> None:
-    """Let guests have volumes in a place.
+    """Allow guest volumes in a storage location.
 
-    Run it as root, on each node that has the storage. Everyone who may change
-    storage.cfg can then create, read and remove guests' volumes there.
+    Run this as root on each node that has the storage. Anyone who may change
+    storage.cfg can then create, read and remove guest volumes there.
     """
     _require_host(ui)
     _print_change(ui, storage.allow(place, dry_run=dry_run), "allowed")
@@ -45,9 +45,9 @@ def allow(ui: Terminal, place: str, dry_run: bool) -> None:
 @_place
 @options.dry_run
 def withdraw(ui: Terminal, place: str, dry_run: bool) -> None:
-    """No longer allow a place.
+    """Stop allowing guest volumes in a storage location.
 
-    No volume is removed. Guests that are running keep their disks until they stop.
+    No volume is removed. Running guests keep their disks until they stop.
     """
     _require_host(ui)
     _print_change(ui, storage.withdraw(place, dry_run=dry_run), "withdrawn")

@@ -1,1 +1,1 @@
-"""Shares guests between nodes: their files in the tree, reports of their states, and calls between processes."""
+"""Handles the cluster side of guests: their configuration files, the nodes' state reports, and remote calls."""

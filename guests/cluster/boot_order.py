@@ -1,4 +1,4 @@
-"""Decides which guests start without a command, and in which order."""
+"""Decides which guests start automatically at boot, and in which order."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from guests.config.protection import Protection
 
 
 def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]) -> list[Guest]:
-    """Return the guests to start, in start-up order: protected ones that were running, and others with `onboot`."""
+    """Return the guests to start at boot, in start-up order.
+
+    A protected guest is included if it was running before. Any other guest is included if `onboot` is set.
+    """
     wanted = [
         guest
         for guest in guests

@@ -1,11 +1,11 @@
-"""Lets commands and services call the service of any node, through one closed process group of clusterd.
+"""Lets commands and services call clusterd-guests on any node, through one closed process group.
 
 The daemon admits only users who may change the cluster, and encrypts the messages. It also reports when a process or
 its node is gone. A hung process is detected with the operation `ping`, which every version accepts.
 
-Each message is msgpack: [VERSION, id of the call, id of the called node, sent by the caller, kind, fields]. The caller
-sends `request`, and the service answers `accepted`. Then both may send other kinds, until the service sends `done` or
-`error`, or the caller sends `cancel`.
+Each message is a msgpack array: [VERSION, call id, id of the called node, True if sent by the caller, kind, fields].
+A call starts with `request` from the caller and `accepted` from the service. Both sides may then send other kinds of
+messages. The call ends when the service sends `done` or `error`, or when the caller sends `cancel`.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ class Message(NamedTuple):
 
 
 class Call:
-    """One side of a call.
+    """One side of a remote call to clusterd-guests.
 
     node:      the id of the called node.
-    name:      a name for the other side, for messages.
+    name:      how error messages refer to the other side.
     peer:      the process on the other side; None until the service has accepted the call.
-    lost:      the other side has disconnected. Messages that it sent before can still be read.
-    cancelled: the caller has asked to abort the operation.
-    received:  the number of messages from the other side.
+    lost:      True if the other side has disconnected. Its earlier messages can still be read.
+    cancelled: True if the caller has asked to abort the operation.
+    received:  the number of messages received from the other side.
     """
 
     def __init__(self, exchange: Exchange, ident: bytes, node: int, name: str, peer: Member | None) -> None:
@@ -81,7 +81,10 @@ class Call:
             await asyncio.sleep(1.0)  # the ring is full; retry, or the other side would wait forever
 
     def poll(self) -> Message | None:
-        """Return the next message, or None. Raises the other side's error, and ContactLost."""
+        """Return the next message, or None if none is waiting.
+
+        If the other side has sent an error, raise that error. Raises ContactLost if it has disconnected.
+        """
         if self._inbox:
             message = self._inbox.popleft()
             if message.kind == "error":
@@ -92,14 +95,20 @@ class Call:
         return None
 
     async def receive(self) -> Message:
-        """Wait for the next message. Raises the other side's error, and ContactLost."""
+        """Wait for the next message and return it.
+
+        If the other side has sent an error, raise that error. Raises ContactLost if it has disconnected.
+        """
         while (message := self.poll()) is None:
             self._changed.clear()
             await self._changed.wait()
         return message
 
     async def expect(self, kind: str) -> dict[str, Any]:
-        """Wait for a message of this kind and return its fields. Other kinds are skipped, because they may be newer."""
+        """Wait for a message of this kind and return its fields.
+
+        Other kinds of messages are skipped, because a newer version may send additional ones.
+        """
         while (message := await self.receive()).kind != kind:
             if message.kind in ("done", "cancel"):
                 raise Failed(f"{self.name} has ended the operation")
@@ -119,9 +128,10 @@ class Call:
 
 
 class Exchange:
-    """This process's membership in the group, and its calls.
+    """Manages this process's membership in the clusterd-guests process group, and its open calls.
 
-    on_request: called with each new call to this node and the fields of its request; None in a command.
+    on_request: called for each incoming call, with the Call and the fields of its request. None in a command-line
+                process, which accepts no calls.
     """
 
     def __init__(self, cluster: AsyncClient, on_request: Callable[[Call, dict[str, Any]], None] | None = None) -> None:
@@ -134,7 +144,10 @@ class Exchange:
         self._me: Member = (0, 0)
 
     async def follow(self) -> None:
-        """Join the group and deliver its messages. Ends only with a ClientError, after which all calls are lost."""
+        """Join the process group, and pass each incoming message to its call.
+
+        This runs until a ClientError is raised. All open calls are then marked as lost.
+        """
         try:
             node = (await self.cluster.connect()).node_id
             async with aclosing(self.cluster.join_group(GROUP)) as events:
@@ -150,10 +163,11 @@ class Exchange:
 
     @asynccontextmanager
     async def call(self, node: Node, operation: str, user: str = "", /, **arguments: Any) -> AsyncIterator[Call]:
-        """Call a node's service. If the block ends before the operation, the operation is cancelled.
+        """Call clusterd-guests on a node. Leaving the `with` block cancels the operation if it is still running.
 
-        user: who has asked for the operation, for the cluster log.
-        Raises Failed if the service is not running, and ContactLost.
+        Raises Failed if the service is not running. Raises ContactLost if it disconnects or does not respond.
+
+        user: the user who requested the operation, for the cluster log.
         """
         name = node["name"]
         if not node["online"]:
@@ -183,7 +197,7 @@ class Exchange:
                         await call.send("cancel")
 
     async def _watch(self, call: Call) -> None:
-        """Ping the service while it sends nothing, and mark the call as lost if there is no reply."""
+        """Ping the called service whenever the call is idle, and mark the call as lost if there is no reply."""
         while not call.lost:
             received = call.received
             await asyncio.sleep(ACCEPT_TIMEOUT)
@@ -200,7 +214,10 @@ class Exchange:
                 call.on_lost()
 
     async def ask(self, node: Node, operation: str, /, **arguments: Any) -> dict[str, Any]:
-        """Call a node's service and return the result. Raises the service's error, and the errors of `call`."""
+        """Run an operation in a node's clusterd-guests, and return the result.
+
+        If the operation fails, raise its error. See `call` for the other errors.
+        """
         async with self.call(node, operation, **arguments) as call:
             return await call.expect("done")
 
@@ -237,7 +254,10 @@ class Exchange:
 
 
 async def _request(call: Call, **fields: Any) -> bool:
-    """Send a request. Return False if the service does not accept it within ACCEPT_TIMEOUT. Raises ContactLost."""
+    """Send a call's request, and return True if the service accepts it within ACCEPT_TIMEOUT.
+
+    Raises ContactLost if the service disconnects.
+    """
     try:
         async with asyncio.timeout(ACCEPT_TIMEOUT):
             await call.send("request", **fields)
@@ -249,7 +269,7 @@ async def _request(call: Call, **fields: Any) -> bool:
 
 @asynccontextmanager
 async def open_exchange(cluster: AsyncClient) -> AsyncIterator[Exchange]:
-    """Join the group for the duration of a command. Raises Denied, NoDaemon and Timeout."""
+    """Join the clusterd-guests process group for the duration of a command. May raise Denied, NoDaemon or Timeout."""
     exchange = Exchange(cluster)
     following, joining = asyncio.create_task(exchange.follow()), asyncio.create_task(exchange.joined.wait())
     try:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def configured_votes(status: Status) -> int:
-    """Return the votes of all nodes and of the arbiter, regardless of options and of `clusterctl expected`."""
+    """Return the total votes of all nodes and the arbiter, ignoring quorum options and `clusterctl expected`."""
     device = status.get("qdevice")
     return sum(node["votes"] for node in status["nodes"]) + (device["votes"] if device else 0)
 
@@ -25,7 +25,10 @@ def has_majority(verdict: Quorum, configured: int) -> bool:
 
 
 def require_majority(status: Status, what: str, hint: str = "") -> None:
-    """Raise NoQuorum unless this node is part of a majority. what: the operation, such as `a migration`."""
+    """Raise NoQuorum unless this node is part of a majority.
+
+    what: names the operation in the error message, such as `a migration`.
+    """
     votes = configured_votes(status)
     if not has_majority(status["quorum"], votes):
         present = status["quorum"]["votes"]["total"]

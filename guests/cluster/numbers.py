@@ -27,9 +27,10 @@ async def used_numbers(cluster: AsyncClient) -> set[int]:
 
 
 async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
-    """Return the lowest number in the range of datacenter.cfg that is neither used nor reserved.
+    """Return the lowest guest number that is neither used nor reserved, within the range set in datacenter.cfg.
 
-    Raises LimitExceeded if there is none, ConfigRefused, and the errors of a write.
+    Raises LimitExceeded if no number is free. Raises ConfigRefused if the range is invalid.
+    Errors from writing the reservation are passed on.
     """
     while True:
         await catch_up(cluster)
@@ -55,7 +56,10 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
 
 
 async def plan_release(cluster: AsyncClient, vmid: int) -> Change:
-    """Return the change that cancels a reservation. Its commit fails if the list has changed in the meantime."""
+    """Return a transaction that cancels the reservation of a guest number.
+
+    The transaction fails if any reservation changes before it is committed.
+    """
     file = (await read_files(cluster, [RESERVED_IDS]))[RESERVED_IDS]
     change = Change()
     text = "".join(line for line in file.text.splitlines(True) if not line.startswith(f"{vmid} "))

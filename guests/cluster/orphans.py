@@ -1,4 +1,4 @@
-"""Finds the nodes that can take over the guest of an offline node, so that hints suggest only what can work."""
+"""Finds the nodes that can take over a guest from an offline node. Error hints use this to suggest a new owner."""
 
 from __future__ import annotations
 
@@ -17,11 +17,13 @@ SHARED_FILES = STORAGES, REPLICATION_JOBS
 
 
 def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> list[str]:
-    """Return the nodes that may use all disks of a guest, or have a copy; the newest copy first.
+    """Return the nodes that can take over a guest, starting with the one that has the newest copy of its disks.
 
-    text:    the guest's file.
-    files:   the texts of those SHARED_FILES that exist.
-    reports: those of the nodes whose services are running.
+    A node must be allowed to use all of the guest's storages. If the guest has local disks, the node also needs a copy.
+
+    text:    the guest's configuration file.
+    files:   path -> text, for each file in SHARED_FILES that exists.
+    reports: node name -> report, for the nodes whose services are running.
     """
     targets = {job.target for job in jobs.read_jobs(files.get(REPLICATION_JOBS, "")) if job.vmid == vmid}
     found = []

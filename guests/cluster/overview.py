@@ -1,4 +1,4 @@
-"""Describes all guests of the cluster, from their files and the nodes' reports. Needs no quorum."""
+"""Builds an overview of all guests from their configuration files and the nodes' reports. Needs no quorum."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _PROXMOX_VALUE = "kv/version-info"  # Proxmox VE's pvestatd publishes it on each
 
 
 class CopyRow(TypedDict):
-    """A job that copies a guest's local disks.
+    """A replication job, which copies a guest's local disks to another node.
 
-    every_s: None if the job's schedule is not supported.
-    time:    Unix time of the copy's snapshot; None if there is no copy, or its node does not report.
+    every_s: seconds between two runs; None if the job's schedule is not supported.
+    time:    Unix time of the copied snapshot; None if there is no copy, or if the target node has no current report.
     """
 
     job: str
@@ -36,11 +36,12 @@ class CopyRow(TypedDict):
 class GuestRow(TypedDict):
     """A guest, as `clusterctl guest list --json` prints it.
 
-    state:      see guests/cluster/reports.py; None if the guest's node is offline or its service is not running.
+    state:      see guests/cluster/reports.py; None if the guest's node is offline or clusterd-guests is down there.
     peer:       the other node of a migration.
     detail:     the progress of an operation, or the reason for the state.
     since:      Unix time at which the guest started on its node.
-    patience_s: see guests/config/protection.py; None if the guest is not protected.
+    patience_s: seconds without a majority after which the guest is killed (guests/config/protection.py);
+                None if the guest is not protected.
     """
 
     id: int
@@ -57,7 +58,12 @@ class GuestRow(TypedDict):
 
 
 class Overview(NamedTuple):
-    """The guests sorted by number, the nodes, and the reports of the nodes whose services are running."""
+    """An overview of the cluster's guests.
+
+    guests:  all guests, sorted by number.
+    nodes:   all nodes.
+    reports: node name -> report, for each node on which clusterd-guests is running.
+    """
 
     guests: list[GuestRow]
     nodes: list[Node]
@@ -101,9 +107,9 @@ async def read_overview(cluster: AsyncClient) -> Overview:
 
 
 def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) -> GuestState:
-    """Return a guest's state as its owner reports it, or otherwise as the target of its migration does.
+    """Return a guest's state as reported by its node, or by its migration target if its own node has no report.
 
-    If neither reports it, the state is "" and `detail` has the reason.
+    If neither node reports a state, the state is "" and `detail` gives the reason.
     """
     if guest.node in reported:
         return reported[guest.node].guests.get(guest.vmid, GuestState())

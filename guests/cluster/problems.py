@@ -22,7 +22,7 @@ _FIXED_BY_CHANGES = (
 
 
 def list_files(status: Status, vmlist: str) -> list[str]:
-    """Return the files that show whether the guests of offline nodes can be taken."""
+    """Return the paths of the files needed to decide which nodes can take over the guests of offline nodes."""
     offline = {node["name"] for node in status["nodes"] if not node["online"]}
     paths = [guest_path(node, vmid) for vmid, node in sorted(parse_owners(vmlist).items()) if node in offline]
     if not paths:
@@ -33,10 +33,10 @@ def list_files(status: Status, vmlist: str) -> list[str]:
 
 
 def find_problems(status: Status, values: list[StatusValue], files: dict[str, str]) -> list[Problem]:
-    """Return the problems. There are none in a cluster on which no service for guests runs.
+    """Return the problems with guests, or an empty list if no node runs clusterd-guests.
 
-    values: the nodes' reports.
-    files:  the texts of the special file `.vmlist` and of those that `list_files` has named.
+    values: the status values that contain the nodes' reports.
+    files:  path -> text, for the special file `.vmlist` and the paths from `list_files`.
     """
     reports, owners = current_reports(values, status["nodes"], status["time"]), parse_owners(files[".vmlist"])
     found: list[Problem] = []
@@ -97,7 +97,7 @@ def _offline_since(status: Status, node: int) -> int:
 
 
 def _last_report(status: Status, values: list[StatusValue], name: str) -> int:
-    """Return the Unix time of a node's last report, or that of this daemon's start if it has received none."""
+    """Return the Unix time of a node's last report. If there is no report, return this daemon's start time."""
     last = next((decode_report(value["data"]) for value in values if value["node"] == name), None)
     return last.time if last else _started(status)
 

@@ -1,6 +1,7 @@
-"""Defines the report in which each node's service publishes the states of its guests, as a status value.
+"""Defines the report of guest states that clusterd-guests publishes on each node, as a status value.
 
-States are derived from processes and never stored. `clusterctl status` loads this module, so its imports are light.
+The states are derived from the running processes and are never stored. Keep this module's imports light, because
+`clusterctl status` loads it.
 """
 
 from __future__ import annotations
@@ -56,12 +57,12 @@ class Trouble(NamedTuple):
 
 
 class Report(NamedTuple):
-    """The report of one node.
+    """The guest report that one node publishes.
 
-    time:   when it was created, in Unix seconds.
-    memory: MiB that are available for more guests.
-    guests: the states of all guests, except stopped ones without an operation.
-    copies: guest -> the Unix time of the copy of its disks that this node keeps.
+    time:    Unix time at which the report was created.
+    memory:  the memory available for more guests, in MiB.
+    guests:  guest number -> state. Stopped guests are omitted unless an operation is running on them.
+    copies:  guest number -> Unix time of this node's copy of that guest's disks.
     refused: the storages that root does not allow on this node.
     """
 
@@ -97,13 +98,19 @@ def decode_report(data: bytes) -> Report | None:
 
 
 def _decode_trouble(found: Trouble, reported: int) -> Trouble:
-    """Convert a received problem's fields to their types. Version 0.3 sends no time, so use that of the report."""
+    """Convert the fields of a received problem to their declared types.
+
+    reported: the Unix time to use if `since` is missing, as it is in reports from version 0.3.
+    """
     since = int(found.since) or reported
     return Trouble(str(found.severity), str(found.text), str(found.fix), str(found.code), since, int(found.guest))
 
 
 def current_reports(values: Iterable[StatusValue], nodes: Iterable[Node], now: float) -> dict[str, Report]:
-    """Return the reports of the online nodes whose services are running, by node name. now: Unix time."""
+    """Return node name -> report, for each online node on which clusterd-guests is running.
+
+    now: the current Unix time, used to discard outdated reports.
+    """
     online = {node["name"] for node in nodes if node["online"]}
     fresh = (value for value in values if value["node"] in online and now - value["time"] < MAX_AGE)
     return {value["node"]: report for value in fresh if (report := decode_report(value["data"]))}

@@ -1,7 +1,7 @@
-"""Finds guests in the tree, and changes their owners.
+"""Finds guests in the replicated tree, and changes their owners.
 
-A guest belongs to the node whose directory contains its file. Every start and every change of owner is a
-compare-and-set on that file's revision. Of several attempts that expect the same revision, at most one succeeds.
+A guest belongs to the node whose directory contains the guest's configuration file. Every start and every change of
+owner is a compare-and-set on that file's revision. If several attempts expect the same revision, at most one succeeds.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ class File(NamedTuple):
 
 
 class Guest(NamedTuple):
-    """A guest's file at one revision. node: the name of its owner."""
+    """A guest's configuration file at one revision.
+
+    node: the name of the node that owns the guest.
+    """
 
     vmid: int
     node: str
@@ -60,13 +63,13 @@ class Guest(NamedTuple):
 
 @dataclass(slots=True)
 class Change:
-    """The parts of a transaction, and the revisions on which it depends."""
+    """A transaction on the tree: its operations, and the file revisions that it requires."""
 
     parts: list[dict[str, Any]] = field(default_factory=list)
     conditions: dict[str, int] = field(default_factory=dict)
 
     def write(self, path: str, old: File, text: str) -> None:
-        """Add a write that succeeds only if the file still has the revision of `old`. An empty text removes it."""
+        """Add a write that succeeds only if the file still has `old.revision`. Empty text deletes the file."""
         self.conditions[path] = old.revision
         if text == old.text:
             return
@@ -78,7 +81,10 @@ class Change:
         self.parts.append({"op": "put", "path": path, "data": text.encode()})
 
     async def commit(self, cluster: AsyncClient) -> None:
-        """Commit the transaction. Raises Conflict if a condition is not met, and the other errors of a write."""
+        """Commit the transaction.
+
+        Raises Conflict if a file does not have the expected revision. The usual write errors can also occur.
+        """
         if len(self.parts) == 1 and self.conditions.keys() == {path := self.parts[0]["path"]}:
             await cluster.transaction([{**self.parts[0], "revision": self.conditions[path]}])  # see `prepare_store`
         elif self.parts:
@@ -86,10 +92,10 @@ class Change:
 
 
 async def prepare_store(cluster: AsyncClient, node: str) -> None:
-    """Create a node's directory for guests, in a transaction with several parts. Raises ClientError.
+    """Create a node's guest directory, deliberately using a transaction with several operations. Raises ClientError.
 
-    The store accepts the first such transaction only while all nodes are online. Making one early ensures that a later
-    takeover, during which a node is offline, is not refused.
+    The store accepts the first such transaction only while all nodes are online. A takeover needs one while a node is
+    offline, so the first one must be committed in advance.
     """
     folders = node_folder(node), guests_folder(node)
     await cluster.transaction([{"op": "mkdir", "path": path, "parents": True} for path in folders])
@@ -114,19 +120,19 @@ async def read_file(cluster: AsyncClient, path: str) -> File:
 
 
 async def catch_up(cluster: AsyncClient) -> None:
-    """Wait until this node has every change that any node has acknowledged. Raises NoQuorum and Timeout."""
+    """Wait until this node has received every change that any node has acknowledged. May raise NoQuorum or Timeout."""
     await cluster.files([STORAGES], linearizable=True)
 
 
 async def read_guests(cluster: AsyncClient, owners: dict[int, str]) -> list[Guest]:
-    """Read the files of these guests. Skip those that have just moved to another node."""
+    """Read the configuration files of the guests in `owners`. Skip guests that have just moved to another node."""
     files = await read_files(cluster, (guest_path(node, vmid) for vmid, node in owners.items()))
     found = ((vmid, node, files[guest_path(node, vmid)]) for vmid, node in sorted(owners.items()))
     return [Guest(vmid, node, file.revision, file.text) for vmid, node, file in found if file.revision]
 
 
 async def find_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool = True) -> Guest | None:
-    """Return a guest, or None if it does not exist. Raises NoQuorum and Timeout if the read is linearizable."""
+    """Return a guest, or None if it does not exist. A linearizable read may raise NoQuorum or Timeout."""
     if linearizable:
         await catch_up(cluster)
     while (node := (await read_owners(cluster)).get(vmid)) is not None:
@@ -136,7 +142,7 @@ async def find_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool = Tr
 
 
 async def require_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool = True) -> Guest:
-    """Return a guest. Raises NotFound, and the errors of `find_guest`."""
+    """Return a guest like `find_guest`, but raise NotFound if it does not exist."""
     guest = await find_guest(cluster, vmid, linearizable=linearizable)
     if guest is None:
         raise NotFound(f"there is no guest {vmid}", "run `clusterctl guest list`")
@@ -144,7 +150,7 @@ async def require_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool =
 
 
 async def require_node(cluster: AsyncClient, name: str | None = None) -> Node:
-    """Return the node with this name, or this node. Raises NotFound."""
+    """Return the named node, or the local node if `name` is None. Raises NotFound if there is no such node."""
     nodes = (await cluster.nodes())["nodes"]
     for node in nodes:
         if node["local"] if name is None else node["name"] == name:
@@ -168,7 +174,7 @@ async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
 
 
 async def read_held(cluster: AsyncClient) -> set[int]:
-    """Return the guests that are held after a restore."""
+    """Return the numbers of the guests that were restored from a backup and may not start until they are released."""
     try:
         names = [entry["path"].rpartition("/")[2] for entry in (await cluster.ls(HELD_GUESTS))["entries"]]
     except NotFound:
@@ -177,14 +183,14 @@ async def read_held(cluster: AsyncClient) -> set[int]:
 
 
 async def require_released(cluster: AsyncClient, vmid: int) -> None:
-    """Raise Conflict if a guest is held after a restore."""
+    """Raise Conflict if a guest was restored from a backup and has not yet been released to run."""
     if (await read_file(cluster, hold_path(vmid))).revision:
         text = f"guest {vmid} was restored from a backup, and the original cluster may still use its disks"
         raise Conflict(text, "if that cluster is off, run `clusterctl guest release` first")
 
 
 async def release(cluster: AsyncClient, vmid: int) -> None:
-    """Allow a restored guest to run again. Do nothing if it is not held."""
+    """Lift the hold that keeps a restored guest from running. Do nothing if the guest is not on hold."""
     change, path = Change(), hold_path(vmid)
     if (file := await read_file(cluster, path)).revision:
         change.write(path, file._replace(text=file.text or "\n"), "")
@@ -192,12 +198,18 @@ async def release(cluster: AsyncClient, vmid: int) -> None:
 
 
 def touch(guest: Guest) -> Change:
-    """Return a change that gives the guest's file a new revision, so that all attempts that expect the old one fail."""
+    """Return a transaction that gives a guest's configuration file a new revision.
+
+    Once it is committed, any change that expects the old revision fails.
+    """
     return Change([{"op": "touch", "path": guest.path}], {guest.path: guest.revision})
 
 
 async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
-    """Return the change that moves a guest to the node `to`, and updates its replication jobs and its protection."""
+    """Return a transaction that moves a guest to the node `to`.
+
+    It also updates the guest's replication jobs and protection file.
+    """
     path, mark = guest_path(to["name"], guest.vmid), protection_path(guest.vmid)
     change = Change(conditions={guest.path: guest.revision})
     change.parts.append({"op": "mkdir", "path": path.rpartition("/")[0], "parents": True})
@@ -221,16 +233,22 @@ async def decide(
     *,
     contested: bool = True,
 ) -> bool:
-    """Change a guest's file unless another change comes first. Wait until the outcome is known, however long it takes.
+    """Settle which node owns a guest, with a compare-and-set on the guest's configuration file.
 
-    plan:      returns the change, from `touch` or `plan_move`. Called before each attempt.
-    on_doubt:  called whenever the outcome cannot be known yet.
-    contested: another node may be deciding too. Then only a majority counts: with `two_node`, both halves are quorate.
-    Return True if the guest belongs to this node afterwards. In either case, the old revision no longer exists.
+    Wait indefinitely until the outcome is known, and return True if this node owns the guest. Whichever node owns it,
+    the file no longer has its old revision.
+
+    plan:      returns the transaction, from `touch` or `plan_move`. Called before each attempt.
+    on_doubt:  called after each attempt whose outcome is still unknown.
+    contested: True if another node may be changing the file too. A majority of the votes is then required, because
+               with `two_node` both halves of a split cluster are quorate.
     """
 
     async def read_position() -> tuple[str, str | None]:
-        """Return this node's name and ring id. An outcome is valid only if neither has changed while it was read."""
+        """Return this node's name and ring id.
+
+        The outcome of a compare-and-set is trusted only if both values are the same before and after reading it.
+        """
         status = await cluster.status()
         if contested:
             require_majority(status, "a migration")
@@ -251,7 +269,10 @@ async def decide(
 
 
 async def void(cluster: AsyncClient, guest: Guest, on_doubt: Callable[[], None], *, contested: bool = True) -> bool:
-    """Make all pending changes fail that expect this revision of a guest's file. Arguments and result: see `decide`."""
+    """Invalidate the given revision of a guest's configuration file, so that pending changes based on it fail.
+
+    See `decide` for the arguments and the result.
+    """
 
     async def plan() -> Change:
         return touch(guest)

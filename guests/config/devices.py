@@ -1,4 +1,4 @@
-"""Parses the disks and network cards of a guest's file. Source: qm.conf(5) of Proxmox VE."""
+"""Parses the disks and network cards in a guest's configuration file. Source: qm.conf(5) of Proxmox VE."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ _CARD_TUNING = ("firewall", "queues", "rate")
 class Disk:
     """A disk or a CD drive.
 
-    key:     such as scsi0, which consists of `bus` and `index`.
+    key:     the configuration key, such as scsi0. It consists of `bus` and `index`.
     volume:  `STORAGE:NAME`; "" for an empty CD drive.
-    direct:  reads and writes bypass the host's cache.
-    ignored: the properties that are not applied.
+    direct:  True if reads and writes bypass the host's cache.
+    ignored: the properties that are set but have no effect.
     """
 
     key: str

@@ -1,4 +1,4 @@
-"""Reads and writes the lines of a guest's file, `nodes/NODE/qemu-server/VMID.conf`, without interpreting them."""
+"""Reads and writes a guest's configuration file, `nodes/NODE/qemu-server/VMID.conf`, as uninterpreted lines."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def parse_owners(vmlist: str) -> dict[int, str]:
 
 
 def read_keys(text: str) -> dict[str, str]:
-    """Return the keys before the first section, such as a snapshot. A line without a colon is a key without value."""
+    """Return the keys and values above the first `[section]`. A line without a colon is a key with an empty value."""
     keys = {}
     for line in map(str.strip, text.splitlines()):
         if line.startswith("["):
@@ -41,7 +41,7 @@ def format_keys(keys: Mapping[str, object]) -> str:
 
 
 def snapshot_names(text: str) -> list[str]:
-    """Return the names of the file's sections, except those that Proxmox VE uses for other purposes."""
+    """Return the snapshot names in a guest's file: all section names except `PENDING` and `special:*`."""
     names = re.findall(r"^\[([^\]\n]+)\]", text, re.M)
     return [name for name in names if name != "PENDING" and not name.startswith("special:")]
 

@@ -1,7 +1,7 @@
 """Reads and edits replication.cfg, which lists the nodes that keep copies of local disks.
 
 Each job is a section `local: VMID-NUMBER` with the keys `target`, `source` and `schedule`, as in Proxmox VE (pvesr(1)).
-Of its schedules, only those with equal intervals are supported. Edits keep all other jobs and keys.
+Only schedules with a fixed interval are supported. Editing a job preserves all other jobs and keys.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def read_jobs(text: str) -> list[Job]:
 
 
 def set_job(text: str, vmid: int, source: str, target: str, schedule: str) -> str:
-    """Return the text with a new or changed job."""
+    """Return the text of replication.cfg after adding or updating a guest's job for the node `target`."""
     sections = parse_sections(text)
     section = next((one for one in sections if _is_job(one, vmid, target)), None)
     if section is None:
@@ -77,14 +77,20 @@ def set_job(text: str, vmid: int, source: str, target: str, schedule: str) -> st
 
 
 def remove_jobs(text: str, vmid: int, target: str | None = None) -> str:
-    """Return the text without a guest's job for one target, or without all its jobs."""
+    """Return the text of replication.cfg after removing a guest's job for the node `target`.
+
+    If `target` is None, all of the guest's jobs are removed.
+    """
     sections = parse_sections(text)
     left = [one for one in sections if not _is_job(one, vmid, target)]
     return text if left == sections else format_sections(left)
 
 
 def reverse_jobs(text: str, vmid: int, old: str, new: str) -> str:
-    """Return replication.cfg for a guest that moves from `old` to `new`. A job that copied to `new` is reversed."""
+    """Return replication.cfg, updated for a guest that moves from node `old` to node `new`.
+
+    A job that copied the guest to `new` copies it to `old` from now on.
+    """
     sections = parse_sections(text)
     own = [one for one in sections if _is_job(one, vmid, None)]
     for section in own:
@@ -95,7 +101,7 @@ def reverse_jobs(text: str, vmid: int, old: str, new: str) -> str:
 
 
 def _guest_of(section: Section) -> int:
-    """Return the number of the guest that a section is about, or 0 if it is not a job."""
+    """Return the guest number of a section of replication.cfg, or 0 if the section is not a replication job."""
     found = _NAME.fullmatch(section.name)
     return int(found[1]) if found and section.kind == "local" else 0
 

@@ -1,7 +1,8 @@
-"""Interprets a guest's file as the hardware of a virtual machine. Source: qm.conf(5) of Proxmox VE.
+"""Interprets a guest's configuration file as the hardware of a virtual machine. Source: qm.conf(5) of Proxmox VE.
 
-Keys in _NOTES have no effect on a running guest. Keys in _TUNING only affect performance, and are reported as not
-applied. Any other unsupported key would change the guest's hardware, so the guest is refused, naming that key.
+Keys such as `description` have no effect on a running guest, and are ignored. Keys such as `cpuunits` only affect
+performance, and are reported as not applied. Any other unsupported key would change the guest's hardware, so it causes
+an error that names the key.
 """
 
 from __future__ import annotations
@@ -45,11 +46,11 @@ _LEVELS = {
 
 
 class Startup(NamedTuple):
-    """The key `startup`.
+    """A guest's `startup` setting.
 
-    order: guests with a lower one start first. None: after all others.
-    up:    seconds to wait before the next guest starts.
-    down:  seconds that the guest gets to shut down.
+    order: the position in the start-up order, lowest first. With None, the guest starts after all others.
+    up:    seconds to wait before starting the next guest.
+    down:  seconds to wait for the guest to shut down.
     """
 
     order: int | None = None
@@ -97,7 +98,7 @@ class Machine:
 
 
 class _Reader:
-    """Converts the keys of one file, and collects the errors."""
+    """Parses the values in one guest configuration file, and collects the errors."""
 
     def __init__(self, text: str) -> None:
         self.left = read_keys(text)
@@ -112,7 +113,7 @@ class _Reader:
             return convert(default)
 
     def read_all(self, pattern: re.Pattern[str], convert: Callable[[str, str], Value]) -> tuple[Value, ...]:
-        """Return the valid values of all keys that match."""
+        """Return the converted values of all keys that match `pattern`. Invalid values are recorded as errors."""
         found = []
         for key in sorted(filter(pattern.fullmatch, self.left), key=lambda key: (len(key), key)):
             try:
@@ -123,7 +124,10 @@ class _Reader:
 
 
 def parse_machine(vmid: int, text: str) -> Machine:
-    """Return the hardware that a guest's file describes. Raises ConfigRefused with every key that does not work."""
+    """Return the hardware that a guest's configuration file describes.
+
+    Raises ConfigRefused if any keys are invalid or unsupported. The message lists them.
+    """
     reader = _Reader(text)
     read = reader.read
     disks, cards = reader.read_all(DISK_KEY, parse_disk), reader.read_all(CARD_KEY, parse_card)

@@ -22,9 +22,9 @@ _DEFAULT_UPPER = 1_000_000
 class Route(NamedTuple):
     """The network settings for copying a guest to another node.
 
-    network: in CIDR notation; "" for the network of the cluster's first link.
-    secure:  the guest's memory is encrypted. Disks always are.
-    limit:   KiB per second, or 0 for no limit.
+    network: the network to use, in CIDR notation; "" for the network of the cluster's first link.
+    secure:  True to encrypt the guest's memory in transit. Disk data is always encrypted.
+    limit:   the bandwidth limit in KiB per second, or 0 for no limit.
     """
 
     network: str = ""
@@ -33,14 +33,17 @@ class Route(NamedTuple):
 
 
 def parse_network(text: str) -> str:
-    """Return a network such as 10.1.2.0/24. An address with a prefix stands for its network. Raises ValueError."""
+    """Parse a network such as 10.1.2.0/24. Host bits in the address are cleared. Raises ValueError."""
     if "/" not in text:
         raise ValueError("expected a network such as 10.1.2.0/24")
     return str(ipaddress.ip_network(text, strict=False))
 
 
 def read_route(text: str, option: str = "migration") -> Route:
-    """Return the route in the option `migration`, or in `replication`, which defaults to it. Raises ConfigRefused."""
+    """Return the network settings from the `migration` or `replication` option of datacenter.cfg.
+
+    If `replication` is not set, the settings of `migration` apply. Raises ConfigRefused if a setting is invalid.
+    """
     if not read_properties(text, option):
         option = "migration"
     given, limits = read_properties(text, option), read_properties(text, "bwlimit")
@@ -52,7 +55,7 @@ def read_route(text: str, option: str = "migration") -> Route:
 
 
 def read_number_range(text: str) -> range:
-    """Return the numbers that are proposed for new guests. Raises ConfigRefused."""
+    """Return the range of numbers for new guests, from datacenter.cfg. Raises ConfigRefused if it is invalid."""
     given = {"lower": str(LEAST_ID), "upper": str(_DEFAULT_UPPER), **read_properties(text, "next-id")}
     lower = _convert("next-id", lambda: parse_number(given["lower"], LEAST_ID, MAX_ID))
     return range(lower, _convert("next-id", lambda: parse_number(given["upper"], lower, MAX_ID + 1)))
@@ -64,7 +67,10 @@ def read_workers(text: str) -> int:
 
 
 def read_mac_prefix(text: str) -> bytes:
-    """Return the prefix of new MAC addresses. The default is locally administered. Raises ConfigRefused."""
+    """Return the prefix for new MAC addresses, from datacenter.cfg. Raises ConfigRefused if it is invalid.
+
+    The default prefix yields locally administered addresses.
+    """
     prefix = read_keys(text).get("mac_prefix", "02").lower()
     pattern = r"[0-9a-f][02468ace](:[0-9a-f]{2}){0,2}:?"
     return bytes.fromhex(_convert("mac_prefix", lambda: require_match(pattern, prefix)).replace(":", ""))

@@ -1,6 +1,7 @@
 """Reads and writes `ha/guests/VMID`, the file that marks a guest for automatic restart.
 
-Proxmox VE's ha/resources.cfg is not used: its entries would protect guests whose conditions nobody has checked.
+Proxmox VE's ha/resources.cfg is deliberately ignored. Using it would enable automatic restart for guests that have
+never passed the safety checks.
 """
 
 from __future__ import annotations
@@ -15,11 +16,11 @@ DEFAULT_PATIENCE, MAX_PATIENCE = 10, 3600
 
 
 class Protection(NamedTuple):
-    """The protection settings of a guest.
+    """The automatic restart settings of a guest.
 
     patience: seconds for which the guest stays paused on a node without quorum, before it is killed.
-    node:     the id of the node that runs the guest and guarantees to kill it in time. Only that node writes its id.
-              0 if the guest was stopped on purpose.
+    node:     the id of the node that runs the guest, or 0 if the guest was stopped on purpose. A node only ever
+              writes its own id, and thereby guarantees to kill the guest in time.
     """
 
     patience: int

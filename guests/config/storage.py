@@ -24,11 +24,11 @@ _DEVICE = re.compile(r"vm-([1-9]\d{0,9})-[\w-]{1,80}", re.ASCII)
 class Storage:
     """A storage for disks, as configured in storage.cfg.
 
-    kind:     dir, which includes mounted file systems; lvm, lvmthin or zfspool.
+    kind:     dir, lvm, lvmthin or zfspool. Mounted file systems count as dir.
     location: the directory, the volume group or the dataset.
-    pool:     the thin pool of lvmthin; otherwise "".
-    shared:   all nodes see the same volumes.
-    mount:    a directory on which a file system must be mounted before the storage is used; otherwise "".
+    pool:     the name of the thin pool if the kind is lvmthin; otherwise "".
+    shared:   True if all nodes see the same volumes.
+    mount:    the mount point that must be mounted before the storage is used, or "" if there is none.
     """
 
     name: str
@@ -57,12 +57,12 @@ class Volume:
         return f"{self.storage.name}:{self.name}"
 
     def variant(self, suffix: str) -> Volume:
-        """Return the volume with this name and a suffix. A guest's file cannot refer to such a name."""
+        """Return this volume with a suffix added to its name. Guest configurations cannot refer to such names."""
         return replace(self, name=f"{self.name}.{suffix}")
 
 
 class Storages:
-    """The storages that one node can use. A section is interpreted only when a guest needs it."""
+    """The storages that one node can use. Each section of storage.cfg is interpreted only when a guest needs it."""
 
     def __init__(self, text: str, node: str) -> None:
         self._sections = {section.name: section for section in (_LOCAL, *parse_sections(text))}
@@ -77,7 +77,7 @@ class Storages:
         return found
 
     def find(self, name: str) -> Storage:
-        """Return a storage. Raises ConfigRefused."""
+        """Return the named storage. Raises ConfigRefused if it does not exist or this node cannot use it."""
         section = self._sections.get(name)
         try:
             if section is None:
@@ -102,7 +102,10 @@ class Storages:
         raise ConfigRefused(f"the volume {text[:120]} cannot be used: {kinds}")
 
     def volumes(self, disks: Iterable[Disk]) -> dict[str, Volume]:
-        """Return the volume of each disk that has one, by the disk's key. Raises ConfigRefused with that key."""
+        """Return disk key -> volume, skipping empty drives.
+
+        Raises ConfigRefused if a disk's volume cannot be used. The message names that disk.
+        """
         found = {}
         for disk in filter(lambda disk: disk.volume, disks):
             try:
@@ -117,7 +120,7 @@ class Storages:
         return {key: volume for key, volume in found.items() if volume.owner and not volume.storage.shared}
 
     def incoming_volumes(self, vmid: int, disks: Iterable[Disk]) -> dict[str, Volume]:
-        """Return the local volumes of a guest that another node sends. Raises ConfigRefused for another guest's."""
+        """Return an incoming guest's local volumes. Raises ConfigRefused if one belongs to a different guest."""
         found = self.local_volumes(disks)
         for key, volume in found.items():
             if volume.owner != vmid:
@@ -125,7 +128,10 @@ class Storages:
         return found
 
     def new_volume(self, storage_name: str, vmid: int, number: int) -> Volume:
-        """Return a guest's disk with this number, named as in Proxmox VE. Raises ConfigRefused."""
+        """Return the Volume for a guest's new disk, named as in Proxmox VE: for example, `vm-100-disk-0`.
+
+        Raises ConfigRefused if the storage cannot be used.
+        """
         name = f"vm-{vmid}-disk-{number}"
         in_directory = self.find(storage_name).kind == "dir"
         return self.volume(f"{storage_name}:{vmid}/{name}.qcow2" if in_directory else f"{storage_name}:{name}")

@@ -1,7 +1,7 @@
-"""Parses the syntax that Proxmox VE's files share: values with properties, and sections.
+"""Parses the two constructs common to Proxmox VE's configuration files: property lists and sections.
 
-value:    `virtio=BC:24:11:00:00:01,bridge=vmbr0`
-section:  a line `KIND: NAME`, followed by indented lines `KEY VALUE`
+property list: `virtio=BC:24:11:00:00:01,bridge=vmbr0`
+section:       a line `KIND: NAME`, followed by indented lines `KEY VALUE`
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ class Section(NamedTuple):
 
 
 def split_properties(text: str, first: str = "") -> dict[str, str]:
-    """Return the properties of a value. Raises ValueError.
+    """Parse a comma-separated list of `NAME=VALUE` properties into a dictionary. Raises ValueError if it is invalid.
 
-    first: the property whose name may be omitted.
+    first: the property name to assume for a value that has no `NAME=`.
     """
     found: dict[str, str] = {}
     for part in filter(None, map(str.strip, text.split(","))):
@@ -39,14 +39,14 @@ def split_properties(text: str, first: str = "") -> dict[str, str]:
 
 
 def parse_flag(text: str) -> bool:
-    """Convert 1, on, yes and true, and their opposites. Raises ValueError."""
+    """Parse a boolean: `1`, `on`, `yes` and `true` are True, and their opposites are False. Raises ValueError."""
     if text.lower() not in (*_TRUE, *_FALSE):
         raise ValueError(f"expected 0 or 1, not {text[:40]!r}")
     return text.lower() in _TRUE
 
 
 def parse_number(text: str, low: int, high: int) -> int:
-    """Convert a whole number from low to high. Raises ValueError."""
+    """Parse an integer between `low` and `high`, inclusive. Raises ValueError."""
     if not (text.isascii() and text.isdigit() and len(text) < 20 and low <= int(text) <= high):
         raise ValueError(f"expected a whole number from {low} to {high}, not {text[:40]!r}")
     return int(text)

@@ -1,8 +1,8 @@
-"""Pauses and kills the protected guests of a node that is not part of a majority (timing.py).
+"""Pauses and then kills this node's protected guests when the node is not part of a majority (see timing.py).
 
-This guard is a small separate process, so that a restart of the service does not affect any guest. It uses signals,
-because QEMU's monitor may hang. Whenever it exits, systemd starts clusterd-guests-fence.service, which kills all
-protected guests.
+This guard runs as a small separate process, so that restarting clusterd-guests does not affect any guest. It controls
+QEMU with signals, because QEMU's monitor may hang. Whenever the guard exits, systemd starts
+clusterd-guests-fence.service, which kills all protected guests.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def boot_time() -> float:
 
 
 class Guard:
-    """Pauses, resumes or kills this node's protected guests, depending on whether it is part of a majority."""
+    """Pauses, resumes or kills this node's protected guests, depending on whether the node is part of a majority."""
 
     def __init__(self, cluster: Client, paths: HostPaths, log: BoundLogger) -> None:
         self._cluster = cluster
@@ -46,7 +46,10 @@ class Guard:
         self._paused: set[Process] = set()  # only for the log, because a QEMU can send itself the same signals
 
     def enforce(self) -> bool:
-        """Query the quorum state once and act on it. Return False while a killed guest has not exited."""
+        """Query the quorum state once, and pause, resume or kill the protected guests accordingly.
+
+        Return False if a QEMU process has been killed but has not exited yet.
+        """
         asked = boot_time()
         majority = self._ask_majority()
         self._isolation.on_answer(asked, boot_time(), majority)

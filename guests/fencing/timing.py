@@ -1,16 +1,17 @@
 """Decides when a node kills its protected guests, and when other nodes may restart them. No I/O.
 
-Let T be the last moment at which the owner knew that it was part of a majority, and P the guest's patience:
+Let T be the last time at which the guest's node confirmed that it was part of a majority. Let P be the guest's
+patience: how long the guest may survive without a majority.
 
-    T            the guard pauses the guest; it continues if the majority returns in time
-    T + P        the guard kills it
-    T + P + 5    systemd kills a guard that hangs, or whose guests have not ended; it may wait 3 s for that
-    T + P + 13   the fence unit has killed the guests, or it reboots the host
-    T + P + 23   the hardware watchdog has reset a host whose systemd or kernel hangs
-    T + P + 25   the earliest restart elsewhere
+    T            the guard (guard.py) pauses the guest, and resumes it if the majority returns in time
+    T + P        the guard kills the guest
+    T + P + 5    systemd kills the guard if it hangs or its guests have not exited; this may take up to 3 s
+    T + P + 13   the fence unit has killed the guests; otherwise, it reboots the host
+    T + P + 23   the hardware watchdog has reset the host if its systemd or kernel hangs
+    T + P + 25   another node may restart the guest
 
-A majority forms without a node only after that node's verdict has ended (docs/reference/quorum.md, "A verdict is a
-lease"). So the other nodes count from the moment at which they have a majority without the owner.
+The other nodes can form a majority without a node only after that node's quorum lease has expired. See "A verdict is a
+lease" in docs/reference/quorum.md. They therefore start counting when they have a majority without the guest's node.
 
 Times are seconds on CLOCK_BOOTTIME, which includes suspend.
 """
@@ -57,7 +58,7 @@ class Action(Enum):
 
 
 class Isolation:
-    """Tracks how long this node has not been part of a majority."""
+    """Tracks how long this node has been without a majority."""
 
     def __init__(self, now: float) -> None:
         self._confirmed = now  # the time of the last request whose answer was a majority
@@ -74,14 +75,20 @@ class Isolation:
             self._confirmed = asked
 
     def judge(self, patience: float) -> Action:
-        """Return the action for a guest with this patience, based on the last query."""
+        """Decide whether a guest runs, pauses or is killed, based on the last quorum query.
+
+        patience: how many seconds this node may be without a majority before the guest is killed.
+        """
         if self._seconds >= patience:
             return Action.KILL
         return Action.RUN if self._majority else Action.PAUSE
 
 
 class Absences:
-    """Tracks how long each other node has been absent while this node was continuously part of a majority."""
+    """Tracks how long each other node has been absent.
+
+    The count restarts whenever this node is not part of a majority.
+    """
 
     def __init__(self) -> None:
         self._since = math.inf
@@ -90,7 +97,7 @@ class Absences:
         self._left: dict[int, float] = {}
 
     def on_verdict(self, now: float, ring: str | None, members: Collection[int], majority: bool) -> None:
-        """Record a verdict. Every verdict must be recorded, in order; after a gap, call `reset`."""
+        """Record a quorum verdict. Call this for every verdict, in order. If any were missed, call `reset`."""
         self._left |= dict.fromkeys(self._members - set(members), now)
         self._ring, self._members = ring, frozenset(members)
         self._since = min(self._since, now) if majority else math.inf
@@ -99,9 +106,11 @@ class Absences:
         self._since = math.inf
 
     def remaining(self, node: int, patience: float, now: float, ring: str | None) -> float:
-        """Return the seconds until a node's guest may be restarted: 0 if it may, infinity if the node is not absent.
+        """Return the seconds left until a guest of `node` may be restarted on another node.
 
-        ring: the current ring id. The caller must query it after reading the guest's file.
+        The result is 0 if the restart is allowed now, and infinity if `node` is not absent.
+
+        ring: the current ring id. The caller must query it after reading the guest's configuration file.
         """
         if node in self._members or ring != self._ring:
             return math.inf

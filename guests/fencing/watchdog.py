@@ -13,7 +13,7 @@ _DEVICES = Path("/sys/class/watchdog")
 
 
 def find_obstacle() -> str:
-    """Return the reason why no watchdog would reset this host in time, or "". Blocks for a moment."""
+    """Return the reason why a watchdog would fail to reset this host in time, or "" if all is well. Blocks briefly."""
     if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
         return "it does not use control groups of version 2, through which guests are killed"
     devices = sorted(_DEVICES.glob("watchdog*"))
@@ -31,5 +31,8 @@ def find_obstacle() -> str:
 
 
 def is_virtual() -> bool:
-    """Return True if this host is itself a virtual machine. Its hypervisor can freeze it together with its watchdog."""
+    """Return True if this host is itself a virtual machine.
+
+    A hypervisor can freeze such a host, which also freezes the host's watchdog.
+    """
     return " hypervisor" in Path("/proc/cpuinfo").read_text()

@@ -1,7 +1,7 @@
-"""Stores the list of the places in which root allows guests' volumes on this host.
+"""Stores this host's allow list: the locations ("places") in which root permits guest volumes.
 
-Unprivileged users can change storage.cfg, so a storage works only if its place is in this list. The file has one place
-per line: a directory whose path contains no link, `lvm:GROUP` or `zfs:DATASET`.
+Unprivileged users can change storage.cfg, so a storage works only if its location is in this list. The file has one
+location per line: a directory path without symbolic links, `lvm:GROUP` or `zfs:DATASET`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,10 @@ _SYSTEM = re.compile(
 
 
 def resolve_place(text: str) -> str:
-    """Return a place in the form in which the file lists it. Blocks. Raises ConfigRefused if it is invalid."""
+    """Normalize a storage location to the form used in the allow list.
+
+    This call blocks. Raises ConfigRefused if the location is invalid.
+    """
     place = os.path.realpath(text) if text.startswith("/") and _PLACE.fullmatch(text) else text
     if not _PLACE.fullmatch(place):
         raise ConfigRefused(f"{text[:80]!r} is neither an absolute path, nor lvm:GROUP, nor zfs:DATASET")
@@ -33,25 +36,35 @@ def resolve_place(text: str) -> str:
 
 
 def place_of(storage: Storage) -> str:
-    """Return the entry that a storage needs in the list. Blocks. Raises ConfigRefused if it is invalid."""
+    """Return a storage's location in the form used in the allow list.
+
+    This call blocks. Raises ConfigRefused if the location is invalid.
+    """
     prefix = {"dir": "", "zfspool": "zfs:"}.get(storage.kind, "lvm:")
     return resolve_place(prefix + storage.location)
 
 
 def is_dangerous(place: str) -> bool:
-    """Return True for a directory in which the host's own programs look for files, or that everyone can change."""
+    """Return True for a system directory such as /etc or /tmp, and for any path that contains a hidden directory.
+
+    Volumes are unsafe there: either the host's own programs read files from such a directory, or any user can write
+    to it.
+    """
     return bool(_SYSTEM.match(place)) or any(part.startswith(".") for part in PurePath(place).parts)
 
 
 def advise(place: str) -> str:
-    """Return a hint for a place that is not allowed."""
+    """Return a hint for a storage location that is not in the allow list."""
     if is_dangerous(place):
         return "that is a directory of the system: choose another one in storage.cfg"
     return f"clusterctl storage allow {shlex.quote(place)}"
 
 
 def read_allowed(path: Path) -> list[str]:
-    """Return the allowed places; without a file, only the default one. Raises ConfigRefused and OSError."""
+    """Return the locations in the allow list, or only the default location if the file is missing.
+
+    Raises ConfigRefused if other users can modify the file or its directory. Raises OSError if it cannot be read.
+    """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
     except FileNotFoundError:
@@ -65,7 +78,7 @@ def read_allowed(path: Path) -> list[str]:
 
 
 def write_allowed(path: Path, places: Iterable[str]) -> None:
-    """Replace the file, and wait until it is on disk. Raises OSError."""
+    """Replace the allow list file, and flush it to disk. Raises OSError."""
     fresh = path.with_name(f".{path.name}.{os.getpid()}")
     fresh.touch(0o600)
     fresh.write_text(_HEADER + "".join(f"{place}\n" for place in dict.fromkeys(places)))

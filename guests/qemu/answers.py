@@ -1,6 +1,6 @@
-"""Validates QEMU's answers, because a guest may have compromised its QEMU. Source: QEMU's QMP reference.
+"""Validates QMP replies, because a guest may have compromised its QEMU process. Source: QEMU's QMP reference.
 
-Only the fields that are listed here reach the service.
+Only the fields listed in this module are passed on to clusterd-guests.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing_extensions import TypedDict
 
 
 def clean_text(text: str) -> str:
-    """Return QEMU's text as one short, printable line."""
+    """Truncate a text received from QEMU, and remove line breaks and other unprintable characters."""
     return "".join(filter(str.isprintable, text[:300]))
 
 
@@ -74,7 +74,10 @@ _SHAPES: dict[str, Any] = {
 
 
 def check_answer(command: str, answer: object) -> Any:
-    """Return the validated fields of an answer, or None if the command is not listed. Raises ValueError."""
+    """Return the validated fields of a QMP reply, or None if this module has no schema for the command.
+
+    Raises ValueError if the reply does not match the schema.
+    """
     return _adapter(command).validate_python(answer, strict=True) if command in _SHAPES else None
 
 

@@ -1,4 +1,4 @@
-"""Assembles programs in classic BPF, with which the kernel filters packets and system calls.
+"""Assembles classic BPF programs, which the kernel uses to filter packets and system calls.
 
 Source: Linux, Documentation/networking/filter.rst.
 """

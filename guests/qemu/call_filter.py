@@ -1,9 +1,10 @@
-"""Forbids the system calls with which a QEMU could misuse the descriptors that it is given. Source: seccomp(2).
+"""Blocks the system calls that would let QEMU misuse the file descriptors it is given. Source: seccomp(2).
 
-QEMU's own filter and systemd's would allow a compromised QEMU to:
-- allocate blocks beyond the end of a disk's file, which the limit on the file size does not count;
-- reconnect the TCP socket of a transfer, which belongs to the host's network, to any address;
-- make a tap device persistent, or give it an address that the bridge adopts, which interrupts the host's connections.
+With only its own filter and systemd's, a compromised QEMU process could:
+- allocate blocks beyond the end of a disk image, which bypasses the file size limit;
+- reconnect a transfer's TCP socket to any address, because that socket is in the host's network namespace;
+- make a tap device persistent;
+- change a tap device's MAC address to one that the bridge adopts, which interrupts the host's connections.
 """
 
 from __future__ import annotations
@@ -36,9 +37,10 @@ _CALL, _ARGUMENTS = 0, 16  # offsets in `struct seccomp_data`
 
 
 def install_filter() -> None:
-    """Filter the system calls of this process and of the programs that it executes. Raises OSError.
+    """Install the system call filter for this process and the programs that it executes. Raises OSError.
 
-    On unsupported architectures, do nothing. QEMU's own filter blocks the calls of a secondary ABI, such as i386.
+    Do nothing on unsupported architectures. Calls through a secondary ABI, such as i386, are blocked by QEMU's own
+    filter.
     """
     if sys.maxsize < 1 << 32 or (numbers := _NUMBERS.get(os.uname().machine)) is None:
         return

@@ -30,11 +30,11 @@ Arguments = Iterator[tuple[str, str]]
 class Descriptors(NamedTuple):
     """The file descriptors that QEMU inherits.
 
-    sockets: listening Unix sockets, by name: monitor, power, agent, serial0 ...
-    images:  disk images, by configuration key, such as scsi0. The key also names the block node.
-    taps:    TAP devices, by the configuration key of their network card, such as net0.
-    console: receives the output of the first serial port; None without one.
-    lifeline: see Launch.
+    sockets:  listening Unix sockets, by name: monitor, power, agent, serial0 ...
+    images:   disk images, by configuration key, such as scsi0. The key also names the block node.
+    taps:     TAP devices, by the configuration key of their network card, such as net0.
+    console:  the file that receives the output of the first serial port; None if there is no serial port.
+    lifeline: the read end of a pipe, if any. Closing the write end kills QEMU; see Launch.
     """
 
     sockets: Mapping[str, int]
@@ -45,7 +45,10 @@ class Descriptors(NamedTuple):
 
 
 def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> list[str]:
-    """Return the arguments for a guest. incoming: it waits for a migration instead of booting."""
+    """Return the QEMU arguments for running a guest.
+
+    incoming: True to wait for an incoming migration instead of booting.
+    """
     cds = [disk.key for disk in machine.disks if disk.cdrom]
     pairs = [*_common(machine.name, given, cds), *_board(machine), *_ports(machine, given), *_controllers(machine)]
     pairs += [("-device", _disk(machine, disk)) for disk in machine.disks]
@@ -55,12 +58,12 @@ def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> 
 
 
 def disks_arguments(name: str, given: Descriptors) -> list[str]:
-    """Return the arguments for a QEMU without a guest, which only copies disks."""
+    """Return the arguments for a QEMU process that only copies disks and runs no guest."""
     return _flatten([*_common(name, given), ("-machine", "none")])
 
 
 def block_node(name: str, image: Image, fdset: int, *, locks: bool = True) -> dict[str, Any]:
-    """Return the options of `blockdev-add` for an image whose descriptors are in a set."""
+    """Return the `blockdev-add` options for an image whose file descriptors QEMU has in the fd set `fdset`."""
     shared = {"read-only": len(image.descriptors) == 1, "discard": "unmap", "cache": {"direct": image.direct}}
     file = {"driver": "host_device" if image.is_device else "file", "filename": f"/dev/fdset/{fdset}"}
     file["locking"] = _switch(locks)
@@ -73,7 +76,11 @@ def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
 
 
 def _common(name: str, given: Descriptors, cds: Collection[str] = ()) -> Arguments:
-    """Yield the options that every QEMU gets. Locks on the images in `cds` are ignored: any QEMU could set them."""
+    """Yield the command-line options that all QEMU processes share.
+
+    cds: the keys of the CD drives. Their images are opened without file locking, because any other QEMU process could
+         hold a conflicting lock on them.
+    """
     yield from (("-name", name), ("-display", "none"), ("-sandbox", SANDBOX), ("-msg", "timestamp=on"))
     for monitor in ("monitor", "power"):
         yield "-chardev", _socket(monitor, given)

@@ -1,6 +1,6 @@
-"""Opens directories and files in a storage whose content another user or another host may control.
+"""Safely opens directories and files in a storage that another user or host may be able to modify.
 
-Each part of a path is opened relative to the descriptor of the one before, and no link is followed.
+Each path component is opened relative to its parent directory's descriptor, and symbolic links are never followed.
 """
 
 from __future__ import annotations
@@ -22,10 +22,12 @@ _LOCAL_SYSTEMS = ("bcachefs", "btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay"
 
 @contextmanager
 def pin_folder(path: Path, *, create: bool = False) -> Iterator[Path]:
-    """Yield the `name_of` a directory. Errors inside the block show the real path.
+    """Open a directory, and yield the /proc path of its file descriptor.
 
-    create: create the missing directories, and wait until they are on disk.
-    Raises ConfigRefused if a part is a link, and OSError.
+    Raises ConfigRefused if a path component is a symbolic link, and OSError for other failures. If the `with` block
+    raises an OSError, the /proc path in that error is replaced by the real path.
+
+    create: True to create any missing directories and flush them to disk.
     """
     descriptor, reached = os.open("/", _PIN), Path("/")
     try:
@@ -52,9 +54,12 @@ def pin_folder(path: Path, *, create: bool = False) -> Iterator[Path]:
 
 @contextmanager
 def pin_file(path: Path, *, device: bool = False) -> Iterator[Path]:
-    """Yield the `name_of` a regular file in a pinned folder, or of a block device in /dev. Raises OSError.
+    """Open a regular file, and yield the /proc path of its descriptor. Raises OSError.
 
-    A device node or a hard link in a storage could be any disk or file of the host.
+    The file must be in a directory from `pin_folder`. Device nodes and untrusted hard links are refused, because they
+    could expose any disk or file of the host.
+
+    device: open a block device in /dev instead.
     """
     with pin(path, follow=device) as pinned:
         found = pinned.stat()

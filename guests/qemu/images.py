@@ -1,8 +1,10 @@
-"""Measures, converts and merges images whose content is not trusted. All functions block, and raise Failed and OSError.
+"""Measures, converts and merges untrusted disk images. All functions block, and may raise Failed or OSError.
 
-A QEMU without a guest does the work, in the usual sandbox (launcher.py). qemu-img is not used, because it opens images
-only by name and would need their owner's permissions. QEMU always opens the data file that a qcow2 header names. So
-callers must pass only images that they have checked, and that nobody else can change.
+The work is done by a QEMU process without a guest, in the usual sandbox (launcher.py). qemu-img is not used, because it
+can only open images by name and would therefore need their owner's permissions.
+
+If a qcow2 header names an external data file, QEMU always opens that file. Callers must therefore pass only images that
+they have checked and that nobody else can modify.
 """
 
 from __future__ import annotations
@@ -58,7 +60,10 @@ class ImageFile(NamedTuple):
 
 
 def detect_format(path: Path) -> str:
-    """Return QEMU's name of an image's format. Raises NeedsOtherFile if merely opening it would open another file."""
+    """Return an image's format, under the name that QEMU uses for it.
+
+    Raises NeedsOtherFile if merely opening the image would make QEMU open another file.
+    """
     with path.open("rb") as file:
         start = file.read(2048)
     if re.match(_LIST_OF_EXTENTS, start, re.DOTALL) or read_header(path).needs_other_file:
@@ -67,7 +72,10 @@ def detect_format(path: Path) -> str:
 
 
 def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:
-    """Return an image's virtual size in bytes. name: a name for the helper QEMU. Raises NeedsOtherFile."""
+    """Return an image's virtual size in bytes. Raises NeedsOtherFile if the image refers to other files.
+
+    name: a name for the helper QEMU process.
+    """
 
     async def measure() -> int:
         async with _launch(launcher, name, source.path, None) as qemu:
@@ -77,7 +85,10 @@ def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:
 
 
 def convert_image(launcher: Launcher, name: str, source: ImageFile, target: ImageFile) -> None:
-    """Copy an image to the start of another, and wait until that is on disk. See `measure_image`."""
+    """Copy the disk content of `source` to the beginning of `target`, and flush `target`.
+
+    name: a name for the helper QEMU process.
+    """
 
     async def convert() -> None:
         async with _launch(launcher, name, source.path, target) as qemu:
@@ -105,9 +116,9 @@ def merge_image(launcher: Launcher, name: str, changes: Path, base: ImageFile) -
 
 @asynccontextmanager
 async def _launch(launcher: Launcher, name: str, source: Path, target: ImageFile | None) -> AsyncIterator[Instance]:
-    """Yield a QEMU with the block nodes `bytes` (the source) and `target`.
+    """Start a helper QEMU process with the block nodes `bytes` (the source image) and `target`, and yield it.
 
-    The source is opened as a raw file, so that a forged size in its header cannot raise QEMU's limits.
+    The source is opened as a raw file, so that a forged size in its header cannot increase QEMU's resource limits.
     """
     images = {"bytes": partial(_open, ImageFile(source, "raw"), os.O_RDONLY)}
     if target is not None:
@@ -122,7 +133,10 @@ def _open(image: ImageFile, *modes: int) -> Image:
 
 
 async def _add_source(qemu: Instance, image_format: str, backing: str | None = None) -> int:
-    """Add the block node `source`, which reads `bytes` in this format. Return its size. Raises NeedsOtherFile."""
+    """Add the block node `source`, which interprets the raw node `bytes` as an image of this format.
+
+    Return the image's virtual size. Raises NeedsOtherFile.
+    """
     list_nodes = partial(qemu.execute, "query-named-block-nodes", {"flat": True})
     known = {node["node-name"] for node in await list_nodes()}
     options = {"driver": image_format, "node-name": "source", "file": "bytes", "read-only": True}
@@ -150,7 +164,7 @@ async def _run_job(qemu: Instance, command: str, arguments: Mapping[str, object]
 
 
 def _run(work: Coroutine[Any, Any, _T]) -> _T:
-    """Run a coroutine in a loop and a thread of its own. After Ctrl-C, cancel it and wait for its end."""
+    """Run a coroutine in a new event loop on a separate thread. On Ctrl-C, cancel it and wait until it ends."""
     with closing(asyncio.new_event_loop()) as loop, ThreadPoolExecutor(1) as thread:
         task = loop.create_task(work)
         try:

@@ -1,4 +1,4 @@
-"""Controls one running QEMU. QEMU outlives the service, which reconnects to it after a restart."""
+"""Controls one running QEMU process. The process outlives clusterd-guests, which reconnects to it after a restart."""
 
 from __future__ import annotations
 
@@ -26,14 +26,15 @@ _STATE_EVENTS = {"STOP": "paused", "RESUME": "running", "SUSPEND": "suspended", 
 class Instance:
     """A QEMU process.
 
-    text:        the guest's file as of its start.
-    since:       Unix time of the start.
-    sizes:       the bytes of each disk as of its start, by key. Empty if version 0.3.0 has started it.
-    key_file:    holds the key of a transfer. QEMU reaches its directory only through a descriptor: `key_folder_inside`.
-    status:      QEMU's run state, as far as it is known: prelaunch, running, paused, postmigrate ...
-    stopped_at:  the loop's time at which the guest was last paused.
-    powered_off: the guest has switched itself off, or the service has ended it.
-    on_change:   called when `status` has changed or the process has ended.
+    text:        the guest's configuration file at the time QEMU started.
+    since:       Unix time at which QEMU started.
+    sizes:       disk key -> size in bytes when QEMU started. Empty if it was started by version 0.3.0.
+    key_file:    the file that holds the TLS key during a transfer. Inside its sandbox, QEMU can reach the file's
+                 directory only as `key_folder_inside`.
+    status:      QEMU's last known run state: prelaunch, running, paused, postmigrate ...
+    stopped_at:  the event loop's time at which the guest was last paused.
+    powered_off: True if the guest has switched itself off, or clusterd-guests has stopped it.
+    on_change:   called when `status` has changed or the process has exited.
     """
 
     def __init__(self, folder: Path, process: Process, on_change: Callable[[], None]) -> None:
@@ -57,7 +58,7 @@ class Instance:
 
     @property
     def patience(self) -> int:
-        """The seconds without a majority after which the guard kills this guest; 0 if it is not protected."""
+        """The seconds without a majority after which this guest is killed; 0 if it is not protected."""
         return int(read_record(self.folder / "patience") or 0)
 
     def set_patience(self, seconds: int) -> None:
@@ -73,19 +74,25 @@ class Instance:
         return self.status
 
     async def attempt(self, command: str, arguments: dict[str, Any] | None = None) -> None:
-        """Run a command and ignore a refusal, which means that there is nothing to do. Raises QemuGone."""
+        """Run a QMP command. Ignore an error reply, which means that there was nothing to do. Raises QemuGone."""
         with suppress(QemuRefused):
             await self.execute(command, arguments)
 
     async def resume(self, *, announce: bool = False) -> None:
-        """Resume the guest. announce: send packets from which switches learn its new port. Raises Failed."""
+        """Resume the guest. Raises Failed.
+
+        announce: broadcast packets so that network switches learn the guest's new location.
+        """
         await self.execute("cont")
         self.status = "running"
         if announce:
             await self.attempt("announce-self", {"initial": 50, "max": 550, "rounds": 5, "step": 100})
 
     async def wait_change(self, seconds: float = POLL) -> None:
-        """Wait at most `seconds` for QEMU's next event or its exit. Return at once if one came since the last call."""
+        """Wait up to `seconds` for QEMU to send an event or exit.
+
+        Return immediately if either has happened since the last call.
+        """
         with suppress(TimeoutError):
             await asyncio.wait_for(self._changed.wait(), seconds)
         self._changed.clear()
@@ -101,7 +108,7 @@ class Instance:
                 await deadline.sleep_async(POLL / 10)
 
     async def quit(self) -> None:
-        """Stop QEMU after it has flushed its caches, or kill it if it hangs. Raises Failed if it does not exit."""
+        """Ask QEMU to flush its caches and exit, and kill it if it hangs. Raises Failed if it cannot be killed."""
         self.powered_off = True
         if not self.process.is_paused():
             with suppress(TimeoutError):

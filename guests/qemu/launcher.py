@@ -1,8 +1,10 @@
-"""Starts QEMU in a sandbox without root, files or network, and finds running QEMUs after a restart of the service.
+"""Starts QEMU in a sandbox, and finds the running QEMU processes after clusterd-guests restarts.
 
-With systemd, each QEMU runs in an instance of clusterd-guest@.service, with its own user, control group and sandbox.
-Without systemd, and in labs, it is a plain process; root runs it as `nobody` in an empty network namespace.
-Both ways lead through starter.py, which applies the limits that need no control group.
+The sandbox gives QEMU no root privileges and no access to files or the network. With systemd, each QEMU process runs in
+an instance of clusterd-guest@.service, with its own user, control group and sandbox. Without systemd, and in labs, it
+is an ordinary process. If root starts that process, it runs as `nobody` in an empty network namespace.
+
+In both cases, starter.py executes QEMU and applies the limits that do not require a control group.
 """
 
 from __future__ import annotations
@@ -63,9 +65,9 @@ def check_hardware(machine: Machine) -> None:
 
 
 class Launcher:
-    """Starts and finds the QEMUs of this host.
+    """Starts and finds the QEMU processes on this host.
 
-    on_change: see Instance.
+    on_change: called when a QEMU process changes its run state or exits.
     """
 
     def __init__(self, paths: HostPaths, volumes: Volumes, on_change: Callable[[], None]) -> None:
@@ -75,7 +77,7 @@ class Launcher:
         self.uses_systemd = not paths.in_lab and Path("/run/systemd/system").is_dir()
 
     def find_running(self) -> dict[str, Instance]:
-        """Return the QEMUs that are running, by name, and remove the files of the others."""
+        """Return the running QEMU processes by name, and remove the runtime files of those that have exited."""
         found = {}
         for folder in filter(Path.is_dir, self._paths.run.iterdir()):
             if process := self._paths.process(folder.name):
@@ -89,26 +91,29 @@ class Launcher:
     ) -> Instance:
         """Start a guest's QEMU, paused. Raises ClientError and OSError.
 
-        text:     the guest's file.
-        volumes:  by the disk's key.
-        incoming: the guest arrives by a migration.
-        patience: for the guard; 0 if the guest is not protected.
+        text:     the guest's configuration file.
+        volumes:  disk key -> volume.
+        incoming: True if the guest is migrating to this node.
+        patience: seconds without a majority after which the guest is killed; 0 if the guest is not protected.
         """
         record = {"text": text, "down": machine.startup.down}
         prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
         return await self._launch(self._paths.log(machine.vmid), str(machine.vmid), machine, record, prepare)
 
     async def launch_disks(self, vmid: int, images: Mapping[str, Callable[[], Image]]) -> Instance:
-        """Start a QEMU that only copies disks. Raises ClientError and OSError.
+        """Start a QEMU process that only copies disks. Raises ClientError or OSError on failure.
 
-        images: the name of a block node -> a function that opens its image, in a thread.
+        images: block node name -> a function that opens the image for that node. The functions are called in a thread.
         """
         prepare = partial(_prepare_disks, images, None)
         return await self._launch(self._paths.log(vmid), f"{vmid}-disks", None, _NO_GUEST, prepare)
 
     @asynccontextmanager
     async def launch_helper(self, name: str, images: Mapping[str, Callable[[], Image]]) -> AsyncIterator[Instance]:
-        """Yield a QEMU that only copies disks. It exits with the block or with this process, and leaves no files."""
+        """Start a QEMU process that only copies disks, and yield it.
+
+        QEMU exits when the `with` block ends or the calling process exits. It leaves no files behind.
+        """
         folder = self._paths.run / name
         self._paths.run.mkdir(0o700, parents=True, exist_ok=True)
         with ExitStack() as opened:
@@ -159,7 +164,10 @@ class Launcher:
         record: Mapping[str, object],
         prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
     ) -> Instance:
-        """Start QEMU and wait until it answers. prepare: opens its descriptors and returns its arguments."""
+        """Start QEMU, and wait until its monitor responds.
+
+        prepare: a function that opens QEMU's file descriptors and returns its command-line arguments.
+        """
         folder = self._paths.run / name
         if self._paths.process(name):
             raise Failed(f"an earlier QEMU ({name}) has not ended", "check whether its storage hangs")
@@ -175,9 +183,9 @@ class Launcher:
         return instance
 
     def _clear(self, folder: Path) -> None:
-        """Remove the files of a QEMU that has exited.
+        """Remove the directory of a QEMU that has exited.
 
-        Its unit may still be stopping, and needs the folder until then.
+        Its systemd unit is stopped first, because the unit needs the directory while it is stopping.
         """
         if self.uses_systemd:
             run_program("systemctl", "stop", unit_of(folder.name))
@@ -216,14 +224,17 @@ class Launcher:
 def _prepare_disks(
     images: Mapping[str, Callable[[], Image]], lifeline: int | None, folder: Path, opened: ExitStack
 ) -> tuple[list[str], Descriptors]:
-    """Open the descriptors of a QEMU without a guest, and return its arguments."""
+    """Open the file descriptors for a QEMU process that only copies disks, and return its command-line arguments."""
     kept = {key: _keep_image(opened, open_image()) for key, open_image in images.items()}
     given = Descriptors(_listen(folder, opened, []), kept, {}, lifeline=lifeline)
     return command_line.disks_arguments(folder.name, given), given
 
 
 def _attach_lifeline(launch: Launch, process: Process) -> None:
-    """Make the kernel kill QEMU when the lifeline pipe is closed, by sending SIGKILL instead of SIGIO (fcntl(2))."""
+    """Make the kernel kill QEMU when the write end of the pipe `launch.lifeline` is closed.
+
+    The pipe is set up for signal-driven I/O, with SIGKILL in place of SIGIO (fcntl(2)).
+    """
     if launch.lifeline is not None:
         fcntl.fcntl(launch.lifeline, fcntl.F_SETOWN, process.pid)
         fcntl.fcntl(launch.lifeline, fcntl.F_SETSIG, signal.SIGKILL)
@@ -265,7 +276,7 @@ def _start_process(folder: Path, launch: Launch, limits: Limits) -> Process:
 
 
 def _can_limit_memory() -> bool:
-    """Return True if the memory controller is available, with control groups of version 1 or 2."""
+    """Return True if the cgroup memory controller is available, in either cgroup v1 or v2."""
     listed = _CGROUPS / "cgroup.controllers"
     return "memory" in listed.read_text().split() if listed.exists() else (_CGROUPS / "memory").is_dir()
 
@@ -302,7 +313,10 @@ def _open_log(path: Path) -> int:
 
 
 def _last_message(log: Path, offset: int) -> str:
-    """Return the last error in QEMU's log after `offset`, without the program name and the quoted option."""
+    """Return the last error message in QEMU's log after `offset`.
+
+    The prefix that QEMU adds, consisting of its program name and the offending option, is removed.
+    """
     with suppress(OSError), log.open("rb") as file:
         file.seek(offset)
         lines = (text := file.read(65536).decode(errors="replace")).splitlines()

@@ -1,7 +1,7 @@
-"""Computes the limits of one QEMU: memory, threads and file size.
+"""Computes the resource limits of a QEMU process: memory, threads and file size.
 
-The limits protect the host from a QEMU that a guest has compromised. They are far above what a guest needs, because a
-QEMU that reaches its memory limit is killed. The page cache counts towards that limit, but is freed first.
+The limits protect the host if a guest compromises QEMU. They are far above what a guest needs, because QEMU is killed
+when it reaches its memory limit. The page cache counts towards that limit, but the kernel reclaims it first.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ _GET_SEALS = 1034  # F_GET_SEALS
 
 
 class Limits(NamedTuple):
-    """The limits of one QEMU. Sizes are bytes.
+    """The resource limits of one QEMU. Sizes are in bytes.
 
-    memory:    all that its control group uses.
-    tasks:     threads and processes.
-    mapped:    private memory that it has reserved, used or not. For hosts without control groups.
-    file_size: of each file. The kernel has only one such limit for a process, so the largest disk decides.
+    memory:    the total memory of QEMU's control group.
+    tasks:     the number of threads and processes.
+    mapped:    the private memory that QEMU may reserve, used or not. For hosts without control groups.
+    file_size: the maximum size of any file. A process has only one such limit, so it must fit the largest disk.
     """
 
     memory: int
@@ -42,7 +42,10 @@ class Limits(NamedTuple):
 
 
 def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits:
-    """Return the limits for a guest, or for a QEMU that only copies disks. Blocks. Raises OSError."""
+    """Return the resource limits for a QEMU process. This call blocks, and may raise OSError.
+
+    machine: the guest's hardware, or None if the process only copies disks.
+    """
     cpus = machine.sockets * machine.cores if machine else 0
     memory, file_size = _BASE + cpus * _PER_CPU, _METADATA
     if machine is not None:  # an eighth for page tables and for the tracking of changed pages

@@ -1,4 +1,4 @@
-"""Sends commands to one QEMU, through QEMU's own library for its protocol QMP."""
+"""Sends commands to a QEMU process over the QEMU Machine Protocol (QMP), using QEMU's own client library."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class QemuGone(Failed):
 
 
 class _Client(QMPClient):
-    """Reads at a limited rate, so that a QEMU that floods its monitor does not delay the work for other guests."""
+    """A QMP client that limits its read rate, so that a flood of messages from one QEMU cannot delay other guests."""
 
     _owed = 0.0  # seconds
 
@@ -46,7 +46,7 @@ class _Client(QMPClient):
 
 
 class Monitor:
-    """A connection to QEMU. It is opened by the first command, and again if QEMU has closed it.
+    """A connection to QEMU's monitor. It connects on the first command, and reconnects if QEMU has closed it.
 
     on_event: called with the name of each event.
     """
@@ -65,9 +65,11 @@ class Monitor:
         descriptor: int | None = None,
         timeout: float = TIMEOUT,
     ) -> Any:
-        """Run a command and return its result (answers.py). Raises QemuRefused and QemuGone.
+        """Run a QMP command and return its validated result (see answers.py).
 
-        descriptor: passed to QEMU together with the command.
+        Raises QemuRefused if QEMU replies with an error. Raises QemuGone if it has exited or sends no valid reply.
+
+        descriptor: a file descriptor to pass to QEMU together with the command.
         """
         try:
             async with asyncio.timeout(timeout), self._lock:
@@ -104,6 +106,6 @@ class Monitor:
                 await client.disconnect()
 
     def _filter_event(self, event: Mapping[str, object]) -> bool:
-        """Report an event, and prevent the library from keeping it: a guest can cause any number of them."""
+        """Pass an event to `on_event`. Keep the QMP library from queuing it, because a guest could flood the queue."""
         self._on_event(str(event["event"]))
         return False

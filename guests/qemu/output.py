@@ -22,10 +22,13 @@ LIMIT = 16 * KEPT
 
 
 def relay_output(descriptors: Collection[int], lock: int) -> None:
-    """Replace open files with pipes of the same numbers, and fork the process that fills the files. Raises OSError.
+    """Redirect file descriptors to pipes, and fork a process that copies from the pipes to the original files.
 
-    descriptors: open for reading and appending.
-    lock:        a descriptor that only the new process keeps, until it has copied everything.
+    Raises OSError on failure.
+
+    descriptors: the descriptors to redirect. Their files must be open for reading and appending.
+    lock:        the descriptor of a lock file. It is closed in this process, and stays open in the forked process
+                 until all output has been copied.
     """
     files = {}
     for number in descriptors:
@@ -44,7 +47,7 @@ def relay_output(descriptors: Collection[int], lock: int) -> None:
 
 
 def _trim(descriptor: int, room: int) -> None:
-    """Discard all but the end of a file if `room` more bytes would exceed LIMIT. Raises OSError."""
+    """Cut a file down to its last KEPT bytes if adding `room` bytes would make it exceed LIMIT. Raises OSError."""
     if (size := os.fstat(descriptor).st_size) + room > LIMIT:
         end = os.pread(descriptor, KEPT, size - KEPT)
         os.ftruncate(descriptor, 0)
@@ -52,7 +55,10 @@ def _trim(descriptor: int, room: int) -> None:
 
 
 def trim_file(path: Path) -> None:
-    """Trim a file that no relay process limits: one written by the service, or by a QEMU that version 0.3.0 started."""
+    """Shorten a file that has grown beyond LIMIT.
+
+    This is for files that are written directly: by the service, or by a QEMU that version 0.3.0 started.
+    """
     with suppress(OSError):
         descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CLOEXEC)
         try:

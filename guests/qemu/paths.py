@@ -1,20 +1,20 @@
-"""Defines the paths of the service's files on its host, and identifies the processes recorded in them.
+"""Defines the local paths of clusterd-guests, and identifies the processes whose ids are stored there.
 
-    RUN/NAME/           one QEMU. NAME is the guest's number, or `NUMBER-disks` for a QEMU that only copies its disks
-                        (`NUMBER-merge` and `import-PID` for those of images.py, which keep their `log` here)
-        process         its process id and start time
-        launch          the guest's file and the sizes of its disks as of the start, and the time of the start
+    RUN/NAME/           one QEMU process. NAME is the guest's number, or `NUMBER-disks` if it only copies disks.
+                        The helpers of images.py use `NUMBER-merge` and `import-PID`, and keep their `log` here.
+        process         the process id and start time
+        launch          the launch time, and the guest's configuration and disk sizes at that time
         patience        exists if the guest is protected; see guests/config/protection.py
-        output          locked until all of its output is in the console's file and in the log
-        monitor, power  two QMP sockets: for the service, and for the shutdown of the host
-        serialN, agent  the sockets of its serial ports and of the guest agent
-        keys/keys.psk   the key of a transfer
+        output          locked until all of QEMU's output has been written to the console file and the log
+        monitor, power  two QMP sockets: one for the service, and one for use during host shutdown
+        serialN, agent  the sockets of the serial ports and of the guest agent
+        keys/keys.psk   the TLS key of a transfer
     RUN/NUMBER.console  the output of the guest's first serial port since its last start on this node
-    RUN/boot            the guests that are still to be started after this boot
+    RUN/boot            the guests that have yet to be started after this boot
     STATE/NUMBER.log    events, and QEMU's messages
-    STATE/NUMBER.KIND   records that must survive a power failure: arrival, copy, unchanged
+    STATE/NUMBER.KIND   records that must survive a power failure. KIND is arrival, copy or unchanged.
 
-Only the service's user can enter these directories.
+Only the service's user can access these directories.
 """
 
 from __future__ import annotations
@@ -65,9 +65,9 @@ class Process(NamedTuple):
 
 
 class HostPaths(NamedTuple):
-    """The service's directories.
+    """The directories of clusterd-guests.
 
-    lab: the directory of a lab's node, or None on a real host. It also holds the storages that are not shared.
+    lab: the node's directory in a lab, or None on a real host. A lab node also keeps its local storages there.
     """
 
     lab: Path | None = None
@@ -86,7 +86,7 @@ class HostPaths(NamedTuple):
 
     @property
     def allowed(self) -> Path | None:
-        """The file of the allowed storages (allowed.py). None in a lab, which allows all."""
+        """The path of the storage allow list (allowed.py), or None in a lab, where all storages are allowed."""
         return None if self.lab else ALLOWED
 
     def log(self, vmid: int) -> Path:
@@ -99,23 +99,29 @@ class HostPaths(NamedTuple):
         return self.state / f"{vmid}.{kind}"
 
     def recorded(self, kind: str) -> list[int]:
-        """Return the guests that have a record of this kind."""
+        """Return the numbers of the guests that have a state file named `NUMBER.KIND` for this `kind`."""
         return sorted(int(path.stem) for path in self.state.glob(f"*.{kind}") if path.stem.isdecimal())
 
     def process(self, name: str) -> Process | None:
-        """Return the process of a QEMU, or None if it has ended."""
+        """Return the Process of the named QEMU instance, or None if it has exited."""
         found = read_record(self.run / name / "process")
         return Process(*found) if found and Process(*found).exists() else None
 
     def protected(self) -> Iterator[tuple[str, Process, int]]:
-        """Yield the name, the process and the patience of each running protected guest."""
+        """Yield (name, process, patience) for each running protected guest.
+
+        The patience is the number of seconds without a majority after which the guest is killed.
+        """
         for path in self.run.glob("*/patience"):
             if (patience := read_record(path)) and (process := self.process(path.parent.name)):
                 yield path.parent.name, process, patience
 
 
 def write_record(path: Path, value: object, *, durable: bool = False) -> None:
-    """Replace a small JSON file atomically. durable: wait until it is on disk. Raises OSError."""
+    """Replace a small JSON file atomically. Raises OSError.
+
+    durable: True to wait until the file has been flushed to disk.
+    """
     fresh = path.with_name(f".{path.name}~")
     fresh.write_text(json.dumps(value))
     if durable:
@@ -133,7 +139,7 @@ def read_record(path: Path) -> Any:
 
 
 def remove_record(path: Path) -> None:
-    """Remove a durable record, if it exists, and wait until that is on disk. Raises OSError."""
+    """Delete a record file if it exists, and flush the deletion to disk. Raises OSError."""
     with suppress(FileNotFoundError):
         path.unlink()
         sync_path(path.parent)

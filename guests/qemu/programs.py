@@ -22,7 +22,7 @@ def find_program(name: str) -> str:
 
 
 def run_program(name: str, *words: object) -> str:
-    """Run a program until it ends, and return its output. Raises Failed with its last message."""
+    """Run a program to completion and return its output. If it fails, raise Failed with its last error line."""
     command = [find_program(name), *map(str, words)]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False)
     if done.returncode:

@@ -1,7 +1,8 @@
-"""Executes QEMU with its limits applied, and shuts the guest down with its host. clusterd-guest@.service runs this.
+"""Executes QEMU with its limits applied, and shuts the guest down when the host shuts down.
 
-The unit has no access to disks or networks. Its standard input is a socket on which the service passes the command line
-and the open descriptors. So `systemctl start` alone cannot start a guest that belongs to another node.
+This code runs in clusterd-guest@.service, which has no access to disks or networks. The unit's standard input is a
+socket over which clusterd-guests passes QEMU's command line and open file descriptors. `systemctl start` alone
+therefore cannot start a guest that belongs to another node.
 """
 
 from __future__ import annotations
@@ -78,7 +79,10 @@ def become_qemu() -> NoReturn:
 
 
 def _restrict(limits: list[tuple[int, int]]) -> None:
-    """Apply the limits. Python ignores SIGXFSZ and QEMU inherits this, so writing beyond the limit does not kill it."""
+    """Apply the resource limits and the system call filter to this process.
+
+    QEMU inherits Python's setting to ignore SIGXFSZ, so exceeding the file size limit does not kill QEMU.
+    """
     for kind, wanted in limits:
         hard = resource.getrlimit(kind)[1]
         limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
@@ -107,7 +111,10 @@ def power_off(paths: HostPaths, name: str) -> None:
 
 
 def _execute(folder: Path, command: str) -> dict[str, object]:
-    """Run a QMP command on QEMU's second monitor. Return {} without a valid answer. Raises OSError."""
+    """Run a QMP command on QEMU's `power` monitor socket, and return its result, or {} if there is no valid reply.
+
+    Raises OSError if the connection fails.
+    """
     deadline, received = time.monotonic() + _QUIT_TIMEOUT, b""
     with socket.socket(socket.AF_UNIX) as connection, suppress(ValueError, TypeError, RecursionError):
         connection.settimeout(_QUIT_TIMEOUT)

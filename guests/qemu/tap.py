@@ -18,7 +18,11 @@ _REQUEST = struct.Struct("16sH22x")  # struct ifreq
 
 
 def check_bridge(card: Card) -> int:
-    """Return the MTU of a card's bridge. Raises Unavailable if the bridge is missing, and ConfigRefused."""
+    """Check that a network card's bridge is usable, and return the bridge's MTU.
+
+    Raises Unavailable if the bridge does not exist. Raises ConfigRefused if it is not a Linux bridge, or if the card
+    has a VLAN tag and the bridge is not VLAN-aware.
+    """
     try:
         (link,) = json.loads(run_program("ip", "-details", "-json", "link", "show", "dev", card.bridge))
     except Failed:
@@ -33,10 +37,12 @@ def check_bridge(card: Card) -> int:
 
 
 def open_tap(name: str, card: Card) -> int:
-    """Create a tap device in the card's bridge, and return its descriptor. Closing it removes the device.
+    """Create a tap device on a network card's bridge, and return its file descriptor.
 
-    name: may contain `%d`, for which the kernel chooses a number.
-    Blocks for a moment. Raises the errors of `check_bridge`, Failed and OSError.
+    Closing the descriptor removes the device. This call blocks briefly. Raises Failed or OSError if the device cannot
+    be set up. See `check_bridge` for the errors caused by an unusable bridge.
+
+    name: the device name. If it contains `%d`, the kernel replaces that with a number.
     """
     mtu = check_bridge(card)
     descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC)

@@ -29,15 +29,15 @@ _STATE = Storage("state", "dir", "")  # the service's own directory, which no st
 
 
 class Unavailable(Failed):
-    """A storage, a volume or a bridge is missing. Shortly after a boot, it may still appear."""
+    """A storage, a volume or a bridge is missing. This may be temporary if the host has just booted."""
 
 
 class Image(NamedTuple):
     """An open volume.
 
-    descriptors: for reading, and for writing unless the image is read-only. QEMU needs both.
-    is_device:   it is a block device.
-    direct:      the descriptors bypass the host's cache.
+    descriptors: a read-only descriptor, followed by a read-write one if the image is writable. QEMU needs both.
+    is_device:   True if the volume is a block device.
+    direct:      True if the descriptors bypass the host's cache.
     """
 
     descriptors: tuple[int, ...]
@@ -51,26 +51,29 @@ class Image(NamedTuple):
 
 
 class Volumes:
-    """The volumes of this host. All methods raise Failed and OSError."""
+    """Manages the volumes on this host. Any method may raise Failed or OSError."""
 
     def __init__(self, paths: HostPaths) -> None:
         self._paths = paths
 
     def path(self, volume: Volume) -> Path:
-        """Return the path of a volume, for messages. It may lead through links, so it must not be opened."""
+        """Return a volume's path, for use in messages only. Never open it, because it may contain symbolic links."""
         storage = volume.storage
         if storage.kind == "dir":
             return self._directory(storage) / _inner_path(volume)
         return _device_path(volume)
 
     def scratch(self, volume: Volume, suffix: str) -> Volume:
-        """Return the volume of a temporary qcow2 image that holds changed blocks of `volume`. It is not created."""
+        """Return a Volume for a temporary qcow2 image that holds the changed blocks of `volume`.
+
+        The image itself is not created.
+        """
         if volume.storage.kind == "dir":
             return replace(volume.variant(suffix), format="qcow2")
         return Volume(_STATE, f"{volume.storage.name}.{volume.name}.{suffix}", volume.owner, "qcow2")
 
     def check_allowed(self, storage: Storage) -> str:
-        """Return a storage's place. Raises ConfigRefused unless root allows it on this host."""
+        """Return a storage's location. Raises ConfigRefused unless it is in this host's allow list."""
         if storage is _STATE:
             return os.path.realpath(self._paths.state)
         if self._paths.allowed is None:
@@ -101,7 +104,7 @@ class Volumes:
         return False
 
     def stat(self, volume: Volume) -> os.stat_result:
-        """Return the attributes of a volume that is a file."""
+        """Return the `lstat` result of a file-based volume."""
         with self._pin_directory(volume) as path:
             return path.lstat()
 
@@ -146,7 +149,7 @@ class Volumes:
             run_program("lvm", "lvremove", "-y", f"{storage.location}/{volume.name}")
 
     def rename(self, volume: Volume, to: Volume) -> None:
-        """Rename a volume within its directory or group. Raises Conflict if the new name exists."""
+        """Rename a volume within its directory or volume group. Raises Conflict if the new name is taken."""
         storage = volume.storage
         if self.exists(to):
             raise Conflict(f"the volume {to} exists already", f"check and remove {self.path(to)}")
@@ -174,10 +177,11 @@ class Volumes:
 
     @contextmanager
     def pin(self, volume: Volume) -> Iterator[Path]:
-        """Yield a path to a volume that stays valid even if its file is replaced. Child processes can use it too.
+        """Open a volume, and yield a path that keeps referring to the opened file even if the volume is replaced.
 
-        Raises ConfigRefused for an image with a backing or data file. Unless a qcow2 image `is_private`, another user
-        could add one at any time after this check.
+        Child processes can use the path too. Raises ConfigRefused if the image has a backing file or an external data
+        file. This check is not sufficient for a qcow2 image that other users can modify (see `is_private`): they could
+        add such a reference afterwards.
         """
         self.activate(volume)
         with self._pin_directory(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:
@@ -208,7 +212,10 @@ class Volumes:
         return Image(tuple(opened), volume.format, volume.storage.kind != "dir", direct)
 
     def identify(self, volume: Volume) -> str:
-        """Return an id that two hosts share only if they access the same volume, or "" if it does not exist."""
+        """Return an id for a volume, or "" if the volume does not exist.
+
+        Two hosts get the same id only if they access the same volume.
+        """
         if volume.storage.kind == "zfspool" or not self.exists(volume):  # no two hosts can import a pool
             return ""
         if volume.storage.kind == "dir":
@@ -230,7 +237,10 @@ class Volumes:
 
     @contextmanager
     def _pin_directory(self, volume: Volume, *, create: bool = False) -> Iterator[Path]:
-        """Pin a volume's directory, and yield the volume's path in it. create: create a missing directory."""
+        """Open a volume's directory with `pin_folder`, and yield the volume's path inside it.
+
+        create: create the directory if it is missing.
+        """
         place = self.check_allowed(volume.storage)
         if volume.storage.kind != "dir":
             yield _device_path(volume)
@@ -240,7 +250,7 @@ class Volumes:
             yield folder / path.name
 
     def _directory(self, storage: Storage) -> Path:
-        """Return a storage's directory. Each node of a lab has its own below the lab, unless the storage is shared."""
+        """Return a storage's directory. In a lab, each node has a separate directory for each local storage."""
         if storage is _STATE:
             return self._paths.state
         lab = self._paths.lab
@@ -258,7 +268,7 @@ class Volumes:
 
 
 def _inner_path(volume: Volume) -> Path:
-    """Return the path of a file below its storage's directory."""
+    """Return the path of a volume's file, relative to its storage's directory."""
     return Path("" if volume.storage is _STATE else "images" if volume.owner else "template", volume.name)
 
 
@@ -267,9 +277,10 @@ def _device_path(volume: Volume) -> Path:
 
 
 def _create_image(path: Path, image_format: str, size: int) -> None:
-    """Create an empty image that only this user can read, and wait until it is on disk.
+    """Create an empty image that only this user can read, and flush it to disk.
 
-    qemu-img reads a new qcow2 header back. So the image is built in memory, where nobody can replace that header.
+    qemu-img rereads the header of a qcow2 image that it has just created. Anyone who can write to the storage could
+    swap in a malicious header before then. A qcow2 image is therefore built in memory, and then copied to `path`.
     """
     with (
         open(os.memfd_create("image"), "rb") as draft,  # noqa: PTH123
@@ -288,14 +299,20 @@ def _create_image(path: Path, image_format: str, size: int) -> None:
 
 
 class Header(NamedTuple):
-    """The relevant fields of a qcow2 header. needs_other_file: the image has a backing file or a data file."""
+    """The relevant fields of a qcow2 header.
+
+    needs_other_file: True if the image has a backing file or an external data file.
+    """
 
     needs_other_file: bool = False
     snapshots: int = 0
 
 
 def read_header(path: Path) -> Header:
-    """Read the start of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
+    """Return an image's qcow2 header, or an empty Header for other formats.
+
+    Source: QEMU's docs/interop/qcow2, "Header".
+    """
     with path.open("rb") as file:
         magic, version, backing, snapshots, features = _QCOW2.unpack(file.read(_QCOW2.size).ljust(_QCOW2.size, b"\0"))
     if magic != b"QFI\xfb":

@@ -17,7 +17,7 @@ _PROGRESS_INTERVAL, _CHECK_INTERVAL = 1.0, 0.2  # seconds
 
 
 class Busy(Conflict):
-    """Another operation is running on the guest. Other nodes recognize this error by its detail `busy`."""
+    """Another operation is running on the guest. Other nodes recognize this error by the key `busy` in its details."""
 
 
 class Aborted(Failed):
@@ -25,7 +25,11 @@ class Aborted(Failed):
 
 
 class Rank(IntEnum):
-    """The priority of an operation. It aborts a running one with a lower rank, and is refused otherwise."""
+    """An operation's priority.
+
+    A new operation aborts a running one that has a lower rank. If the running one has the same or a higher rank, the
+    new operation is refused.
+    """
 
     BACKGROUND = 0
     NORMAL = 1
@@ -33,7 +37,11 @@ class Rank(IntEnum):
 
 
 class Caller(NamedTuple):
-    """The origin of an operation. call: None if the service has started it itself. user: for the cluster log."""
+    """The requester of an operation.
+
+    call: None if the service started the operation on its own.
+    user: the user's name, for the cluster log.
+    """
 
     call: Call | None = None
     user: str = ""
@@ -48,14 +56,14 @@ SERVICE = Caller()
 
 @dataclass(slots=True)
 class Activity:
-    """An operation in progress. It continues if its caller disappears.
+    """An operation in progress on a guest. It continues even if its caller disconnects.
 
-    what:      completes the sentence "guest 100 is busy: ...".
-    state:     replaces the guest's state in the report, unless it is "".
+    what:      a description for the error "guest 100 is busy: ...", such as `it is starting`.
+    state:     the guest state to report during the operation, or "" to report the actual state.
     peer:      the other node of a transfer.
-    detail:    the latest progress.
-    aborted:   why the operation should end, or "".
-    on_change: called when the report is out of date.
+    detail:    the latest progress message.
+    aborted:   the reason why the operation should be aborted, or "".
+    on_change: called when this node's report needs to be published again.
     """
 
     vmid: int
@@ -80,7 +88,7 @@ class Activity:
             raise Aborted(f"aborted: {self.aborted}" if self.aborted else "aborted on request")
 
     async def wait_for(self, call: Call, kind: str) -> dict[str, Any]:
-        """Wait for a message from another service. Raises ClientError, also if the operation should end."""
+        """Wait for a message from another service. Raises ClientError if the call fails or the operation is aborted."""
         while True:
             self.check()
             with suppress(TimeoutError):

@@ -1,10 +1,10 @@
-"""Receives a migrating guest.
+"""Implements the target side of a migration.
 
-The target takes ownership as soon as it has all data, without waiting for another message from the source. So the guest
-keeps running even if the source node fails at that moment.
+The target takes ownership of the guest as soon as it has all data, without waiting for another message from the source.
+The guest therefore keeps running even if the source node fails at that moment.
 
-The target writes a record before it creates anything. After a crash, it uses the record to find the outcome of the
-migration, and to remove the new volumes if the migration has failed.
+The target writes an Arrival record to disk before it creates anything. After a crash, it uses the record to determine
+the outcome of the migration. If the migration has failed, it removes the volumes listed in the record.
 """
 
 from __future__ import annotations
@@ -43,10 +43,11 @@ KIND = "arrival"
 class Arrival(NamedTuple):
     """The on-disk record of a migration or takeover that brings a guest to this node.
 
-    node, revision: the guest's previous owner, and the revision of its file that the attempt expects.
-    created:        the volumes that the attempt creates.
-    is_takeover:    the owner is offline, so it does not compete for the guest.
-    uses_copy:      on success, this node's copy becomes the guest's disks.
+    node:        the guest's previous owner.
+    revision:    the revision that the guest's configuration file must still have for the move to succeed.
+    created:     the volumes that are created for the guest on this node.
+    is_takeover: True if the previous owner is offline, and therefore cannot try to keep the guest.
+    uses_copy:   True if this node's copy of the guest's disks replaces the originals on success.
     """
 
     node: str
@@ -56,7 +57,10 @@ class Arrival(NamedTuple):
     uses_copy: bool = False
 
     def save(self, host: Host, vmid: int) -> None:
-        """Write the record to disk, and remove the `unchanged` record from the guest's last time here. Blocks."""
+        """Write this record to disk. This call blocks.
+
+        Also remove the guest's `unchanged` record, which may be left over from when the guest was last on this node.
+        """
         remove_record(host.paths.record(vmid, "unchanged"))
         write_record(host.paths.record(vmid, KIND), self, durable=True)
 
@@ -67,10 +71,10 @@ async def check_arrival(host: Host, _: Caller, offer: Offer, processor: Processo
 
 
 async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor | None, generation: str) -> Answer:
-    """Receive a guest.
+    """Receive a guest that is migrating to this node.
 
-    processor:  None if the guest is stopped.
-    generation: if the source keeps its disks as a copy, the generation of that copy; otherwise "".
+    processor:  the machine type and CPU vendor of the running guest, or None if the guest is stopped.
+    generation: if the source node keeps the old disks as a copy, the version id of that copy; otherwise "".
     """
     assert caller.call is not None
     guest = offer.guest
@@ -82,7 +86,10 @@ async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor 
 
 
 class _Checked(NamedTuple):
-    """A guest that this node can receive. patience: 0 unless it runs and is protected."""
+    """An incoming guest that has passed this node's checks.
+
+    patience: seconds without a majority after which the guest is killed; 0 unless it is running and protected.
+    """
 
     machine: Machine
     storages: Storages
@@ -93,14 +100,17 @@ class _Checked(NamedTuple):
 
 
 async def require_cleaned_up(host: Host, vmid: int) -> None:
-    """Raise Conflict if a QEMU or an arrival record of this guest still exists on this node."""
+    """Raise Conflict if this node still has a QEMU process or an Arrival record for this guest."""
     if host.running(vmid) or host.paths.record(vmid, KIND).exists():
         name = (await tree.require_node(host.cluster))["name"]
         raise Conflict(f"{name} is still cleaning up after guest {vmid}", "try again in a moment")
 
 
 def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
-    """Raise ClientError unless this host has a guest's hardware, bridges, storages and shared volumes. Blocks."""
+    """Check that this host can provide a guest's hardware, bridges, storages and shared volumes.
+
+    Raises ClientError if anything is missing. This call blocks.
+    """
     check_hardware(machine)
     for card in machine.cards:
         check_bridge(card)
@@ -141,7 +151,7 @@ async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Chec
 
 
 class _Reception:
-    """Receives one guest that has passed the checks."""
+    """Receives one migrating guest that has passed this node's checks."""
 
     def __init__(self, host: Host, activity: Activity, source: Call, offer: Offer, checked: _Checked) -> None:
         self._host, self._activity, self._source, self._offer, self._checked = host, activity, source, offer, checked
@@ -217,7 +227,10 @@ class _Reception:
             raise Failed(f"lost contact with {self._offer.guest.node}")
 
     async def _wait_for_memory(self, instance: Instance) -> None:
-        """Wait until QEMU has received all memory. If the source disconnects, allow time for data in transit."""
+        """Wait until QEMU has received all of the guest's memory.
+
+        If the source node disconnects, keep waiting briefly, because the remaining data may still be in transit.
+        """
         loop, deadline = asyncio.get_running_loop(), None
         while True:
             with suppress(TimeoutError):  # a QEMU that hangs must not delay the checks
@@ -243,7 +256,7 @@ class _Reception:
             await instance.quit()
 
     async def _clean_up(self, instance: Instance | None) -> None:
-        """Remove the transfer's key and this node's old copy of the disks. A failure here is only logged."""
+        """Remove the transfer's TLS key and this node's outdated copy of the guest's disks. Errors are only logged."""
         try:
             if instance is not None:
                 await clean_up(instance)
@@ -253,9 +266,10 @@ class _Reception:
 
 
 async def commit(host: Host, activity: Activity, guest: Guest, instance: Instance | None) -> bool:
-    """Move a guest's file to this node. Return True if this node owns the guest afterwards.
+    """Move a guest's configuration file to this node. Return True if this node owns the guest afterwards.
 
-    instance: the QEMU that has received its memory. If it exits first, the migration is rolled back.
+    instance: the QEMU process that has received the guest's memory. If it exits before the file is moved, the
+              migration is rolled back.
     """
 
     async def plan() -> Change:
@@ -267,7 +281,10 @@ async def commit(host: Host, activity: Activity, guest: Guest, instance: Instanc
 
 
 async def abandon(host: Host, vmid: int, instance: Instance | None, record: Arrival) -> None:
-    """Kill the QEMU and remove the volumes of a failed arrival. Call this only if it can no longer succeed."""
+    """Kill an incoming guest's QEMU process, and remove the volumes that were created for the guest.
+
+    Call this only once the migration or takeover can no longer succeed.
+    """
     if instance is not None:
         await instance.kill()
     storages = await host.read_storages()
@@ -277,7 +294,7 @@ async def abandon(host: Host, vmid: int, instance: Instance | None, record: Arri
 
 
 async def finish_arrival(host: Host, activity: Activity) -> None:
-    """Complete or roll back an arrival that was interrupted, for example by a crash of the service or the host."""
+    """Complete or roll back an incoming migration or takeover that was interrupted, for example by a crash."""
     vmid, path = activity.vmid, host.paths.record(activity.vmid, KIND)
     record, instance = Arrival(*read_record(path)), host.running(vmid)
     guest, activity.peer = Guest(vmid, record.node, record.revision), record.node

@@ -1,4 +1,7 @@
-"""Stores which guests have yet to start after this boot, so that restarting the service does not start them twice."""
+"""Stores the boot list: the guests that have yet to be started after this boot.
+
+The list prevents a guest from being started a second time when clusterd-guests restarts.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from guests.qemu.paths import HostPaths, read_record, write_record
 
 
 def read_boot_list(paths: HostPaths) -> list[int] | None:
-    """Return the guests in their order, or None if the list has not been made since this boot."""
+    """Return the guests still to be started, in order, or None if no list has been written since this boot."""
     record = read_record(paths.run / "boot")
     return list(record["guests"]) if record and record["boot"] == _boot_id(paths) else None
 
@@ -20,13 +23,19 @@ def write_boot_list(paths: HostPaths, guests: list[int]) -> None:
 
 
 def remove_from_list(paths: HostPaths, vmid: int) -> None:
-    """Remove a guest from the list, because it has been started, stopped or moved."""
+    """Remove a guest from the list of guests to start after this boot.
+
+    Call this when the guest has been started, stopped or moved.
+    """
     if vmid in (guests := read_boot_list(paths) or []):
         write_boot_list(paths, [one for one in guests if one != vmid])
 
 
 def _boot_id(paths: HostPaths) -> str:
-    """Return the id of this boot. In a lab, each start of a node counts as a boot; its process group identifies it."""
+    """Return an id for the current boot.
+
+    In a lab, each start of a node counts as a boot, so the id is derived from the node's Unix process group.
+    """
     if paths.in_lab:
         return f"{os.getpgid(0)} {start_time(os.getpgid(0))}"
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()

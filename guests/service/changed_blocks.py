@@ -1,8 +1,10 @@
-"""Tracks the blocks that a guest has changed since each copy of its disks, with QEMU's dirty bitmaps.
+"""Uses QEMU's dirty bitmaps to track the blocks that a guest has changed since its disks were last copied.
 
-A bitmap's name contains the node that has the copy, and the copy's generation. The bitmap is valid only while that node
-has this generation. qcow2 images store their bitmaps; those of other volumes are lost when QEMU exits. Source: QEMU's
-docs/interop/bitmaps.rst.
+Each version of a disk copy has a random id, called its generation. A bitmap's name contains a generation and the id of
+the node that stores the copy. The bitmap is valid only while that node's copy still has this generation.
+
+qcow2 images store their bitmaps persistently. Other volumes lose them when QEMU exits.
+Source: QEMU's docs/interop/bitmaps.rst.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ def bitmap_name(node: int, generation: str) -> str:
 
 
 async def plan_tracking(instance: Instance, keys: Collection[str], node: int, generation: str) -> list[dict[str, Any]]:
-    """Return the actions of a QMP `transaction` that start to track the changes of these disks."""
+    """Return the QMP `transaction` actions that add a dirty bitmap to each disk in `keys`."""
     nodes, actions = await read_nodes(instance), []
     for key in keys:
         stores = nodes[key]["image"].get("format-specific", {}).get("data", {}).get("compat") == "1.1"
@@ -43,9 +45,10 @@ async def start_tracking(instance: Instance, keys: Collection[str], node: int, g
 
 
 async def read_changes(instance: Instance, keys: Collection[str], node: int) -> dict[str, dict[str, int]]:
-    """Return generation -> disk -> bytes changed since that generation of a node's copy.
+    """Return how many bytes of each disk have changed since it was copied to `node`.
 
-    A generation is included only if every disk has a valid bitmap for it.
+    Each version of the copy has an id, called its generation. The result is generation -> disk key -> bytes.
+    A generation is included only if every disk has a valid dirty bitmap for it.
     """
     nodes, prefix = await read_nodes(instance), bitmap_name(node, "")
     found: dict[str, dict[str, int]] = {}
@@ -57,7 +60,10 @@ async def read_changes(instance: Instance, keys: Collection[str], node: int) -> 
 
 
 async def stop_tracking(instance: Instance, node: int, keep: str = "") -> None:
-    """Remove the bitmaps for a node's copy, except those of one generation."""
+    """Remove the dirty bitmaps that track changes since the disks were copied to `node`.
+
+    keep: the version id (generation) of a copy whose bitmaps are kept.
+    """
     for key, described in (await read_nodes(instance)).items():
         for name in (bitmap.get("name", "") for bitmap in described.get("dirty-bitmaps", ())):
             if name.startswith(bitmap_name(node, "")) and name != bitmap_name(node, keep):

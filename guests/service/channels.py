@@ -1,11 +1,12 @@
-"""Opens the TCP connections over which two QEMUs exchange disks and memory. QEMU only receives the open sockets.
+"""Opens the TCP connections over which two QEMU processes transfer disks and memory. QEMU is handed the open sockets.
 
-The source binds its ports first, and lists them in its offer. The target's kernel drops all packets from other ports,
-so neither the service nor QEMU ever sees another connection. A source of version 0.3.0 sends only its address.
+The source node binds its ports first, and lists them in its transfer request (Offer). The target's kernel drops all
+packets from other ports, so no other connection reaches the service or QEMU. A source node that runs version 0.3.0
+lists no ports, only its address.
 
-Both QEMUs authenticate and encrypt with TLS. The key is generated for each transfer, and sent over the cluster's
-encrypted links. A connection for memory starts with a token derived from that key. So no other host can send memory to
-the target, even if the migration is not encrypted.
+Both QEMU processes authenticate and encrypt with TLS. A new key is generated for each transfer, and sent over the
+cluster's encrypted links. The connection for memory starts with a token derived from that key. This prevents other
+hosts from sending memory to the target, even if the migration is not encrypted.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ async def own_address(host: Host, me: Node, network: str) -> str:
 
 
 async def _bound_address(host: Host, me: Node) -> str:
-    """Return the IP address that the daemon uses for a host name in the nodelist. It needs no name server."""
+    """Return the local IP address of the daemon's first link. This avoids a DNS lookup of the node's host name."""
     for link in sorted((await host.cluster.links())["links"], key=lambda one: one["link"]):
         if link["local"]:
             return link["local"].rpartition(":")[0].strip("[]")
@@ -60,7 +61,10 @@ async def _bound_address(host: Host, me: Node) -> str:
 
 
 async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
-    """Give QEMU the key of a transfer. endpoint: client or server."""
+    """Give QEMU the pre-shared TLS key for a transfer.
+
+    endpoint: QEMU's role in the TLS connection, `client` or `server`.
+    """
     instance.key_file.write_text(f"guest:{key.hex()}\n")
     instance.key_file.chmod(0o644)
     options = {"qom-type": "tls-creds-psk", "id": TLS, "dir": instance.key_folder_inside, "endpoint": endpoint}
@@ -68,9 +72,11 @@ async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
 
 
 def listen(address: str, source: str, source_ports: Collection[int]) -> socket.socket:
-    """Listen on the first free port, only for the source. Raises Failed.
+    """Listen on the first free port, and accept packets only from the address `source`. Raises Failed.
 
-    Connections fail within CONNECTION_TIMEOUT if the source disappears. source_ports: empty if they are unknown.
+    Connections fail within CONNECTION_TIMEOUT if the source node disappears.
+
+    source_ports: the ports that the source node connects from; empty if they are unknown.
     """
     for port in PORTS:
         listener, endpoint = _new_socket(address, port)
@@ -89,7 +95,10 @@ def listen(address: str, source: str, source_ports: Collection[int]) -> socket.s
 
 @contextmanager
 def reserve(address: str, count: int) -> Iterator[list[socket.socket]]:
-    """Yield sockets for `connect`, each bound to a port that no other process can use meanwhile. Raises Failed."""
+    """Yield `count` sockets for `connect`. Each is bound to a local port, so that no other process can take that port.
+
+    Raises Failed if a socket cannot be bound.
+    """
     with ExitStack() as opened:
         yield [opened.enter_context(_bind(address)) for _ in range(count)]
 
@@ -109,7 +118,11 @@ def _bind(address: str) -> socket.socket:
 
 
 async def connect(connection: socket.socket, address: str, port: int, key: bytes | None = None) -> None:
-    """Connect a reserved socket. key: for a memory connection, the key of its token. Raises Failed."""
+    """Connect a socket from `reserve` to the target node. Raises Failed if the connection fails.
+
+    key: the transfer's TLS key; pass it only for the connection that carries the guest's memory. A token derived from
+         the key is sent as soon as the socket is connected.
+    """
     loop, source = asyncio.get_running_loop(), connection.getsockname()[0]
     try:
         await asyncio.wait_for(loop.sock_connect(connection, _resolve(address, port)[1]), CONNECTION_TIMEOUT)
@@ -121,7 +134,9 @@ async def connect(connection: socket.socket, address: str, port: int, key: bytes
 
 
 async def accept_memory(listener: socket.socket, key: bytes, check: Callable[[], None]) -> socket.socket:
-    """Return the first connection that sends the token. Close the others; a silent one does not cause a delay.
+    """Return the first connection that sends the token derived from `key`, and close all other connections.
+
+    A connection that sends nothing does not delay the others.
 
     check: called regularly; raises an error to end the wait.
     """

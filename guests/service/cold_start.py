@@ -1,7 +1,8 @@
 """Starts this node's guests after a boot, once there is quorum. Source: "Cluster Cold Start" in Proxmox VE's manual.
 
-Each start checks the guest's file again, so a guest that has moved meanwhile is skipped. A guest whose storage or
-bridge is late does not delay the others: it is retried with growing intervals.
+A guest's configuration file is read again just before the start, so a guest that has moved to another node is skipped.
+If a guest's storage or bridge is not available yet, its start is retried at increasing intervals. This does not delay
+the other guests.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ async def start_after_boot(host: Host) -> None:
 
 
 async def _wait_for_quorum(host: Host) -> dict[int, Guest]:
-    """Wait for quorum, create the boot list if it does not exist, and return this node's guests."""
+    """Wait for quorum, and return this node's guests. Also write the list of guests to start, unless it exists."""
     host.log.info("boot: waiting for quorum")
     while True:
         with suppress(ClientError):
@@ -79,7 +80,10 @@ async def _make_list(host: Host) -> dict[int, Guest]:
 
 
 async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
-    """Start a guest if it is still on the boot list and on this node. Return False if the start should be retried."""
+    """Start a guest if it still belongs to this node and is still due to start after this boot.
+
+    Return False if the start should be retried.
+    """
     while vmid in (read_boot_list(host.paths) or []):
         try:
             guest = await tree.find_guest(host.cluster, vmid)

@@ -1,6 +1,6 @@
-"""Relays a guest's first serial port, and reads its log, for a command on any node.
+"""Gives commands on any node access to a guest's first serial port and to the guest's log.
 
-Output is read from the console's file, so nothing is lost before a user attaches or while the guest migrates.
+The serial output is read from a file, so nothing is lost before a user attaches, or while the guest migrates.
 """
 
 from __future__ import annotations

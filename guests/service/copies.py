@@ -1,8 +1,10 @@
-"""Stores this node's copies of other nodes' local disks. All methods that access volumes block.
+"""Stores this node's copies of other nodes' local disks. Methods that access volumes are blocking.
 
-A copy is always a consistent snapshot of all disks of its guest, even if a node fails during an update. New data is
-first written to `VOLUME.new` (a full disk) or `VOLUME.delta` (changed blocks). Once all of it is on disk, the record
-stores the step that applies it to `VOLUME.copy`. That step is idempotent, and is completed before the copy is used.
+A copy is always a consistent snapshot of all of a guest's disks, even if a node fails during an update. An update has
+three stages:
+1. The new data is written to `VOLUME.new` (a full disk) or `VOLUME.delta` (changed blocks).
+2. Once all data is on disk, the Copy record is saved with a pending step: `replace` or `merge`.
+3. That step applies the data to `VOLUME.copy`. It is idempotent, and is always completed before the copy is used.
 """
 
 from __future__ import annotations
@@ -23,13 +25,13 @@ _KIND = "copy"
 
 
 class Copy(NamedTuple):
-    """The on-disk record of a copy.
+    """The on-disk record of this node's copy of a guest's disks.
 
-    generation: a random id of this state of the disks. The source tracks later changes under this id.
+    generation: a random id for this version of the copy. The source node tracks later changes under this id.
     time:       Unix time of the snapshot.
     identity:   the guest's UUID, which distinguishes it from an earlier guest with the same number.
     sizes:      volume -> bytes.
-    step:       how the received data must still be applied; "" if it has been.
+    step:       how to apply the received data: `replace` or `merge`; "" once it has been applied.
     """
 
     generation: str
@@ -40,7 +42,7 @@ class Copy(NamedTuple):
 
 
 class Copies:
-    """The copies on this host. Methods raise ClientError and OSError."""
+    """Manages this host's copies of other nodes' guest disks. Any method may raise ClientError or OSError."""
 
     def __init__(self, paths: HostPaths, volumes: Volumes) -> None:
         self._paths = paths
@@ -56,7 +58,10 @@ class Copies:
         return {vmid: copy.time for vmid, copy in self._copies.copy().items()}
 
     def install(self, vmid: int, copy: Copy, storages: Storages) -> None:
-        """Apply the received data to a copy, and remove the copies of disks that the guest no longer has."""
+        """Apply the received data to this node's copy of a guest's disks.
+
+        Also remove the copies of disks that the guest no longer has.
+        """
         old = self._copies.get(vmid)
         self._save(vmid, copy)
         self.finish(vmid, storages)
@@ -64,7 +69,7 @@ class Copies:
             self._volumes.remove(storages.volume(name).variant("copy"))
 
     def finish(self, vmid: int, storages: Storages) -> None:
-        """Apply received data to a copy, if its record has a pending step."""
+        """Complete a pending update of this node's copy of a guest's disks, if there is one."""
         copy = self._copies.get(vmid)
         if copy is None or not copy.step:
             return
@@ -79,14 +84,14 @@ class Copies:
         self._save(vmid, copy._replace(step=""))
 
     def discard_new(self, vmid: int, volumes: Iterable[Volume], storages: Storages) -> None:
-        """Remove the data of an update that was not completed."""
+        """Remove the temporary volumes that an incomplete update of a guest's disk copy has left behind."""
         self.finish(vmid, storages)
         for volume in volumes:
             self._volumes.remove(self._volumes.scratch(volume, "delta"))
             self._volumes.remove(volume.variant("new"))
 
     def demote(self, vmid: int, copy: Copy, storages: Storages) -> None:
-        """Keep the disks of a guest that has migrated away, as a copy."""
+        """Keep a guest's old disks as this node's copy, after the guest has migrated to another node."""
         volumes = [storages.volume(name) for name in copy.sizes]
         self.discard_new(vmid, volumes, storages)
         for volume in volumes:
@@ -94,7 +99,10 @@ class Copies:
         self.install(vmid, copy._replace(step="replace"), storages)
 
     def promote(self, vmid: int, storages: Storages) -> None:
-        """Turn a copy into the guest's disks. Can be repeated after a crash."""
+        """Turn this node's copy of a guest's disks into the disks that the guest uses.
+
+        It is safe to repeat this after a crash.
+        """
         self.finish(vmid, storages)
         for volume in map(storages.volume, self._copies[vmid].sizes if vmid in self._copies else ()):
             if self._volumes.exists(volume.variant("copy")):
@@ -103,7 +111,7 @@ class Copies:
         self._forget(vmid)
 
     def remove(self, vmid: int, storages: Storages) -> None:
-        """Remove a guest's copy, if there is one."""
+        """Remove this node's copy of a guest's disks, if there is one."""
         if (copy := self._copies.get(vmid)) is not None:
             volumes = [storages.volume(name) for name in copy.sizes]
             self._forget(vmid)  # first, so that no incomplete copy is ever used
@@ -112,9 +120,9 @@ class Copies:
                 self._volumes.remove(volume.variant("copy"))
 
     def make_room(self, volume: Volume) -> str:
-        """Rename a volume that remains from the guest's last time on this node. Return a warning, or "" if none exists.
+        """Rename a volume left over from when the guest was last on this node, and return a warning about it.
 
-        The volume is not overwritten, because it may contain data that no other node has.
+        Return "" if there is no such volume. It is not overwritten, because it may contain data that no other node has.
         """
         if not self._volumes.exists(volume):
             return ""
@@ -123,7 +131,7 @@ class Copies:
         return f"an older {volume} was in the way; remove it when you no longer need it: {self._volumes.path(aside)}"
 
     def can_merge(self, volume: Volume) -> bool:
-        """Return True if a volume has a copy to which changed blocks can be applied. Otherwise, it must be replaced."""
+        """Return True if a volume's copy can be updated with changed blocks, and False if it needs a full transfer."""
         copy = volume.variant("copy")
         if not self._volumes.exists(copy):
             return False

@@ -30,12 +30,12 @@ _LOCK_TIMEOUT = 120.0  # seconds
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """A new guest.
+    """A request to create a guest.
 
-    keys:  lines for its file, such as name and memory.
-    disks: the storage and the bytes of each disk. The guest boots from the first one.
-    cdrom: a volume to boot from while the disk is empty, or "".
-    cards: the properties of each network card, except its model and address.
+    keys:  settings for the guest's configuration file, such as name and memory.
+    disks: the storage and the size in bytes of each disk. The guest boots from the first one.
+    cdrom: a CD image to boot from as long as the first disk is empty, or "".
+    cards: the properties of each network card, except its model and MAC address.
     """
 
     keys: dict[str, str]
@@ -45,7 +45,12 @@ class Order:
 
 
 async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> Answer:
-    """Create a guest and its disks. vmid: None for the next free number. The answer keeps `disks` for version 0.3."""
+    """Create a guest and its disks.
+
+    The reply still includes the field `disks`, for compatibility with version 0.3.
+
+    vmid: the guest's number, or None to use the next free number.
+    """
     while True:
         number = vmid or await numbers.next_number(host.cluster, reserve=False)
         if not vmid and (other := host.activities.get(number)):
@@ -59,9 +64,12 @@ async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> 
 
 
 async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -> list[Answer] | None:
-    """Create the guest's file, which claims its number, and then its disks. Return None if the number is in use.
+    """Create a guest's configuration file and then its disks. Return None if the guest number is already in use.
 
-    is_next: the number must still be the next free one, so that another user's reservation is respected.
+    Creating the file is what claims the number.
+
+    is_next: True if the number must still be the next free one. This avoids taking a number that another user
+             has just reserved.
     """
     vmid, cluster, storages = activity.vmid, host.cluster, await host.read_storages()
     me = (await tree.require_node(cluster))["name"]
@@ -97,7 +105,10 @@ async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -
 
 
 async def _create_disks(host: Host, path: str, volumes: dict[Volume, int]) -> list[str]:
-    """Create the disks and return their paths. If that fails, remove them and the guest's file."""
+    """Create a guest's disks and return their paths.
+
+    On failure, remove the disks and the guest's configuration file.
+    """
     created = []
     try:
         for volume, size in volumes.items():
@@ -126,7 +137,7 @@ def _lock_storage(host: Host, volume: Volume) -> AbstractAsyncContextManager[obj
 
 
 def _describe(order: Order, volumes: dict[Volume, int], mac_prefix: bytes) -> str:
-    """Return the text of a new guest's file."""
+    """Return the text of a new guest's configuration file."""
     keys = {"ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket", "vga": "serial0", **order.keys}
     keys |= {"smbios1": f"uuid={uuid.uuid4()}", "vmgenid": str(uuid.uuid4())}
     for index, (volume, size) in enumerate(volumes.items()):
@@ -145,7 +156,10 @@ def _describe(order: Order, volumes: dict[Volume, int], mac_prefix: bytes) -> st
 
 
 async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answer:
-    """Remove a stopped guest with its disks and jobs. revision: the version of its file that the user confirmed."""
+    """Remove a stopped guest, its disks and its replication jobs.
+
+    revision: the revision of the guest's configuration file for which the user confirmed the removal.
+    """
     async with host.occupy(vmid, "it is being destroyed", caller) as activity:
         guest = await host.require_own(vmid)
         if host.running(vmid):
@@ -173,7 +187,7 @@ async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answe
 
 
 def _own_volumes(guest: tree.Guest, storages: Storages) -> list[Volume]:
-    """Return the volumes that were created for a guest, even if its file has keys that are not supported."""
+    """Return the volumes that were created for a guest. This works even if its configuration has unsupported keys."""
     keys = re.compile(rf"{DISK_KEY.pattern}|unused\d+|efidisk0|tpmstate0")
     names = {value.removeprefix("file=").partition(",")[0] for key, value in guest.keys.items() if keys.fullmatch(key)}
     volumes = [storages.volume(name) for name in sorted(names) if ":" in name and ":iso/" not in name]

@@ -1,8 +1,10 @@
-"""Sends a migrating guest.
+"""Implements the source side of a migration.
 
-The source copies the disks and the memory, and then leaves the guest paused. The target moves the guest's file with a
-compare-and-set on the revision in the offer (arrival.py). Once the target may have all data, the source resumes the
-guest only after its own compare-and-set on that revision has succeeded. So exactly one side wins, and neither runs the
+The source copies the disks and the memory, and then leaves the guest paused. The target moves the guest's configuration
+file with a compare-and-set on the revision named in the migration request (arrival.py).
+
+Once the target may have received all data, the source can no longer simply resume the guest after a failure. It must
+first succeed with its own compare-and-set on the same revision. Exactly one side therefore wins, and neither runs the
 guest until the outcome is known.
 """
 
@@ -68,11 +70,12 @@ class MigrationOptions:
 
 @dataclass(frozen=True, slots=True)
 class _Plan:
-    """A migration that has passed the source's checks.
+    """A migration that has passed the source node's checks.
 
-    guest:      for a running guest, with the text of its file at its start, so that the target builds the same machine.
-    local:      the volumes to copy, by the disk's key.
-    generation: if the disks stay here as the copy of a replication job, its generation; otherwise "".
+    guest:      the guest. If it is running, `text` is the configuration that it was started with, so that the
+                target builds the same machine.
+    local:      disk key -> volume, for the volumes to copy.
+    generation: if a replication job keeps the old disks on this node as a copy, that copy's version id; otherwise "".
     """
 
     guest: Guest
@@ -135,7 +138,7 @@ async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _
 
 
 async def read_local_disks(host: Host, guest: Guest, storages: Storages) -> tuple[Machine, dict[str, Volume]]:
-    """Return a guest's present hardware and its local volumes. Raises ClientError if they cannot be copied."""
+    """Return a guest's current hardware and its local volumes. Raises ClientError if the volumes cannot be copied."""
     machine = parse_machine(guest.vmid, guest.text)
     local = storages.local_volumes(machine.disks)
     if (instance := host.running(guest.vmid)) is not None:
@@ -163,7 +166,7 @@ async def _check_nothing_is_left_behind(
 
 @asynccontextmanager
 async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) -> AsyncIterator[Instance]:
-    """Yield the guest's QEMU. If the guest is off, yield a temporary QEMU that only opens its local disks."""
+    """Yield the guest's QEMU process. If the guest is off, yield a temporary one that only opens the local disks."""
     if (instance := host.running(machine.vmid)) is not None:
         yield instance
         return
@@ -196,7 +199,7 @@ def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> A
 
 
 class _Departure:
-    """Sends one guest that has passed the checks."""
+    """Migrates one guest to another node, after the source node's checks have passed."""
 
     def __init__(self, host: Host, activity: Activity, plan: _Plan, max_pause: float) -> None:
         self._host, self._activity, self._plan, self._max_pause = host, activity, plan, max_pause
@@ -228,7 +231,10 @@ class _Departure:
         return _describe(plan, self._guest is not None, self._address, self._pause)
 
     async def _hand_over(self, instance: Instance | None, reserved: list[socket.socket]) -> None:
-        """Copy the guest, and wait for the target's confirmation. instance: None if there is nothing to copy."""
+        """Copy the guest to the target node, and wait until the target confirms that it owns the guest.
+
+        instance: the QEMU process to copy from, or None if there is nothing to copy.
+        """
         plan, ports = self._plan, channels.ports_of(reserved)
         self._sizes = await read_sizes(instance, plan.local) if instance else {}
         offer = asdict(Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities, ports))
@@ -278,7 +284,10 @@ class _Departure:
         await target.send("complete")
 
     async def _release_memory(self, instance: Instance) -> None:
-        """Send the rest of the memory. If QEMU exits meanwhile, the target may still have received all of it."""
+        """Send the guest's remaining memory to the target node.
+
+        QEMU exiting at this point does not count as a failure, because the target may already have all the memory.
+        """
         self._released = True
         with suppress(QemuGone):
             await instance.execute("migrate-continue", {"state": "pre-switchover"})
@@ -312,7 +321,10 @@ class _Departure:
         return kind(text, "" if isinstance(failure, ContactLost) else failure.hint)
 
     async def _leave(self) -> None:
-        """Log the migration, and remove the local disks or keep them as a copy, if the target has confirmed it."""
+        """Log a completed migration, and clean up on this node.
+
+        If the target has confirmed the migration, the old local disks are removed, or kept as a copy for replication.
+        """
         host, activity, plan = self._host, self._activity, self._plan
         vmid, name = plan.guest.vmid, plan.target["name"]
         boot_list.remove_from_list(host.paths, vmid)
@@ -348,7 +360,10 @@ class _Departure:
 
 
 async def resume_after_migration(instance: Instance) -> None:
-    """Clean up after a migration and resume the guest. Call this only if this node owns it. Raises Failed."""
+    """Remove the remains of a migration from QEMU, and resume the guest. Raises Failed if that fails.
+
+    Call this only if this node owns the guest.
+    """
     await memory_transfer.cancel(instance)
     await clean_up(instance)
     if await instance.read_status() == "postmigrate":

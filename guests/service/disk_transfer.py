@@ -36,13 +36,20 @@ class _Nodes(dict[str, dict[str, Any]]):
 
 
 async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
-    """Return QEMU's description of each block node, by name. A name that is missing raises QemuGone."""
+    """Return node name -> details, for each of QEMU's block nodes.
+
+    Looking up an unknown name in the result raises QemuGone instead of KeyError.
+    """
     nodes = await instance.execute("query-named-block-nodes", {"flat": True})
     return _Nodes({node["node-name"]: node for node in nodes})
 
 
 async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:
-    """Return each disk's size as recorded at the start. A compromised QEMU could make the target create huge ones."""
+    """Return each disk's size, as recorded when QEMU started.
+
+    QEMU itself is queried only if no sizes were recorded. A compromised QEMU could report false sizes, and so make the
+    target node create huge disks.
+    """
     if instance.sizes:
         return {key: instance.sizes[key] for key in keys}
     nodes = await read_nodes(instance)  # version 0.3.0 has started it
@@ -63,7 +70,10 @@ async def export_disks(instance: Instance, keys: Collection[str], address: str, 
 
 
 async def clean_up(instance: Instance) -> None:
-    """Remove the jobs, block nodes, descriptors and key of any transfer from QEMU. Raises QemuGone."""
+    """Remove everything that a transfer has added to QEMU: block jobs, block nodes, file descriptors and the TLS key.
+
+    Raises QemuGone if QEMU has exited or hangs.
+    """
     instance.key_file.unlink(missing_ok=True)
     deadline = time.monotonic() + TIMEOUT
     while jobs := await instance.execute("query-jobs"):
@@ -85,11 +95,11 @@ async def clean_up(instance: Instance) -> None:
 
 
 class Sender:
-    """The source's side of a transfer.
+    """The sending side of a transfer to another node.
 
-    target:   the call to the other node's service.
-    reserved: the sockets whose ports the offer has named.
-    limit:    KiB per second for all disks together, or 0.
+    target:   the call to the target node's service.
+    reserved: the bound sockets whose ports were announced to the target.
+    limit:    KiB per second for all disks together, or 0 for no limit.
     """
 
     def __init__(
@@ -114,13 +124,13 @@ class Sender:
             raise Failed(f"the connection to {self.activity.peer} has failed")
 
     async def pass_connection(self, name: str, address: str, port: int, key: bytes | None = None) -> None:
-        """Connect to the target, and give QEMU the connection under a name."""
+        """Connect to the target node, and pass the socket to QEMU as the descriptor `name`."""
         await channels.connect(connection := self._reserved.pop(), address, port, key)
         self._connections.append(connection)
         await self.instance.execute("getfd", {"fdname": name}, descriptor=connection.fileno())
 
     async def attach(self, keys: Collection[str], address: str, port: int) -> None:
-        """Open the target's exports."""
+        """Connect QEMU to the target node's NBD export of each disk in `keys`."""
         for key in keys:
             await self.pass_connection("nbd", address, port)
             options = {
@@ -140,10 +150,10 @@ class Sender:
                 timer.cancel()
 
     async def mirror(self, sources: Mapping[str, str], sync: str = "full") -> int:
-        """Start mirroring the disks to the exports, and wait until they are in sync. Return the bytes copied.
+        """Mirror the disks to the target's NBD exports, and wait until they are in sync. Return the bytes copied.
 
-        sources: the key of an export -> the block node to copy.
-        sync:    `top` copies only what the node itself contains, without its backing node.
+        sources: disk key (which also names the export) -> the block node to copy.
+        sync:    QEMU's sync mode. `top` copies only the block node's own data, excluding its backing node.
         """
         speed = (self._limit << 10) // max(1, len(sources))
         for key, node in sources.items():
@@ -152,7 +162,10 @@ class Sender:
         return await self.wait_for_jobs("ready")
 
     async def finish_mirrors(self, timeout: float | None = None) -> None:
-        """Copy the rest, wait until it is on the target's disks, and end the mirrors. timeout: seconds."""
+        """Copy the remaining blocks, wait until the target has written them, and end the mirror jobs.
+
+        timeout: the maximum time to wait, in seconds.
+        """
         for job in await self.read_jobs():
             await self.instance.execute("block-job-set-speed", {"device": job["id"], "speed": 0})
             await self.instance.execute("block-job-cancel", {"device": job["id"]})  # a ready mirror completes first
@@ -170,7 +183,10 @@ class Sender:
         return jobs
 
     async def wait_for_jobs(self, status: str) -> int:
-        """Wait until all jobs have this status, and dismiss them if they have concluded. Return their bytes."""
+        """Wait until all block jobs have reached `status`, and return their combined size in bytes.
+
+        If `status` is `concluded`, also dismiss the jobs.
+        """
         loop = asyncio.get_running_loop()
         seen, seen_at = -1, loop.time()
         while True:

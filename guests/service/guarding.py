@@ -1,4 +1,4 @@
-"""Ensures that the guard is running before a protected guest starts (guests/fencing/guard.py)."""
+"""Ensures that the fencing process (guests/fencing/guard.py) is running before a protected guest starts."""
 
 from __future__ import annotations
 
@@ -25,13 +25,16 @@ _starting = threading.Lock()
 
 
 def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:
-    """Return a sentence for each shared disk to which the host's cache could write after the guest was killed."""
+    """Return a message for each writable shared disk that uses the host's page cache.
+
+    Such a disk is unsafe, because cached writes could still reach it after the guest has been killed.
+    """
     writable = (disk for disk in machine.disks if disk.volume and not disk.read_only)
     return [f"{disk.key} needs cache=none" for disk in writable if volumes[disk.key].storage.shared and not disk.direct]
 
 
 async def check_fencing(host: Host) -> None:
-    """Raise Failed if this host cannot guarantee that its protected guests are killed in time. Labs skip this."""
+    """Raise Failed if this host cannot guarantee to kill its protected guests in time. The check is skipped in labs."""
     if host.paths.in_lab:
         return
     obstacle = await asyncio.to_thread(watchdog.find_obstacle) if host.launcher.uses_systemd else "it has no systemd"
@@ -40,7 +43,7 @@ async def check_fencing(host: Host) -> None:
 
 
 async def start_guard(host: Host) -> None:
-    """Start the guard, unless it is running. Raises ClientError if this node may not run protected guests."""
+    """Start the fencing process unless it is running. Raises ClientError if this node may not run protected guests."""
     hint = "to run it anyway, first use `clusterctl guest unprotect`"
     status = await host.cluster.status()
     if not status["quorum"]["quorate"]:
@@ -52,7 +55,11 @@ async def start_guard(host: Host) -> None:
 
 
 async def keep_guard(host: Host) -> None:
-    """Restart the guard if it exited while a QEMU was starting. The fence unit had nothing to kill at that time."""
+    """Restart the fencing process in case it exited while a QEMU process was starting.
+
+    When the fencing process exits, all protected guests are killed. A QEMU process that did not exist yet would be
+    missed, and would then run without fencing.
+    """
     if host.paths.in_lab:
         await asyncio.to_thread(_keep_lab_guard, host.paths, host.cluster.path)
     else:
@@ -60,7 +67,10 @@ async def keep_guard(host: Host) -> None:
 
 
 def _keep_lab_guard(paths: HostPaths, daemon: str) -> None:
-    """Start the guard unless it is running, and wait until it is ready, as systemd does. daemon: the node's socket."""
+    """Start a lab node's fencing process unless it is running. Like systemd, wait until it reports that it is ready.
+
+    daemon: the path of the node's daemon socket.
+    """
     record = paths.run / "guard"
     with _starting, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:
         if (known := read_record(record)) and Process(*known).exists():

@@ -1,7 +1,7 @@
-"""Holds the state that all operations share: the cluster, this node's QEMUs, and the operations in progress.
+"""Holds the state that all operations share: the cluster client, this node's QEMU processes, and running operations.
 
-All operations on a guest run in its owner's service, one at a time. So no lock needs to be stored, and a crash cannot
-leave one behind.
+All operations on a guest run one at a time, in clusterd-guests on the node that owns the guest. This requires no
+persistent lock, so a crash cannot leave a stale lock behind.
 """
 
 from __future__ import annotations
@@ -36,14 +36,16 @@ _ABORT_TIMEOUT = 30.0  # seconds to wait for the end of an operation that was ab
 
 
 class Host:
-    """The service of one node.
+    """The state of clusterd-guests on one node.
 
-    instances:  the QEMUs of guests, by number. One that has just ended may still be listed.
-    activities: the operations in progress, by guest.
-    troubles:   the problems to report, by guest and subject.
-    refused:    the storages that root does not allow; `unmet` has the problems that this causes.
-    shutting_down: the guests whose power button a user has pressed. They stay off, even if they take long.
-    changed:    set when a guest, its file or the cluster may have changed; the supervisor waits for it.
+    instances:     guest number -> its QEMU process. A process that has just exited may still be listed.
+    activities:    guest number -> the operation in progress.
+    troubles:      (guest number, subject) -> the problem to report.
+    refused:       the storages that root does not allow here. `unmet` lists the resulting problems.
+    shutting_down: the guests that a user has asked to shut down. They are not restarted automatically, even if the
+                   shutdown takes longer than its timeout.
+    changed:       an event that wakes the supervisor. It is set when a guest, its configuration file or the cluster
+                   may have changed.
     """
 
     def __init__(
@@ -99,10 +101,12 @@ class Host:
         state: str = "",
         peer: str = "",
     ) -> AsyncIterator[Activity]:
-        """Reserve a guest for an operation; see Activity. Raises Busy if another operation is running on it.
+        """Reserve a guest for one operation, and yield the operation's Activity.
 
-        An operation with a lower rank is aborted. If it does not end in time, an urgent operation kills the guest's
-        QEMU, because a compromised QEMU could delay it forever.
+        A running operation with a lower rank is aborted first. Raises Busy if the guest remains occupied.
+
+        If the aborted operation does not end in time and `rank` is URGENT, the guest's QEMU process is killed.
+        Otherwise, a compromised QEMU could stall the aborted operation forever.
         """
         deadline = time.monotonic() + _ABORT_TIMEOUT
         while (other := self.activities.get(vmid)) is not None:
@@ -130,7 +134,11 @@ class Host:
             self.changed.set()
 
     async def require_own(self, vmid: int, *, even_if_held: bool = False) -> Guest:
-        """Return a guest that this node may use, by a linearizable read. Raises NotFound, Conflict and NoQuorum."""
+        """Read a guest's configuration linearizably, check that this node may operate on it, and return the guest.
+
+        Raises NotFound if the guest does not exist, and NoQuorum if this node has no quorum. Raises Conflict if the
+        guest belongs to another node, is locked, or is on hold after a restore (unless `even_if_held` is True).
+        """
         guest = await tree.require_guest(self.cluster, vmid)
         if guest.node != (await tree.require_node(self.cluster))["name"]:
             raise Conflict(f"guest {vmid} belongs to {guest.node} now", "run the command again")
@@ -146,20 +154,23 @@ class Host:
         return Storages(text, (await tree.require_node(self.cluster))["name"])
 
     def note(self, vmid: int, text: str) -> None:
-        """Add a line to the guest's log and to the service's."""
+        """Add a line to both the guest's log and the service's log."""
         self.log.info(f"guest {vmid}: {text}")
         with suppress(OSError), self.paths.log(vmid).open("a") as file:
             file.write(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n")
 
     async def announce(self, activity: Activity, text: str) -> None:
-        """Write an event to the logs and to the cluster's history. text: completes "guest 100 ..."."""
+        """Record an event in the guest's log, the service's log and the cluster's history.
+
+        text: the event without its subject, such as `was started`. The guest's number is put in front of it.
+        """
         user = activity.caller.user  # only a claim; the daemon has recorded the request with the real caller
         self.note(activity.vmid, f"{text} (by {user})" if user else text)
         with suppress(ClientError):
             await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterd-guests")
 
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
-        """Set the problem that is reported for a guest and subject. None clears it."""
+        """Set the problem to report for a guest under the key `subject`. If `trouble` is None, clear the problem."""
         known = self.troubles.pop((vmid, subject), None)
         if trouble is not None:
             since = known.since if known is not None and known.code == trouble.code else int(time.time())
@@ -190,7 +201,7 @@ class Host:
                     self._published = report, time.monotonic()
 
     def on_reconnect(self) -> None:
-        """Schedule publishing the report, because the daemon loses its status values when it restarts."""
+        """Schedule this node's report to be published again, because a restarted daemon has lost it."""
         self._published = None, 0.0
         self.changed.set()
 
@@ -221,7 +232,7 @@ def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterat
 
 
 def available_memory() -> int:
-    """Return the MiB that this host can give to new processes without swapping."""
+    """Return how much memory this host can give to new processes without swapping, in MiB."""
     return int(Path("/proc/meminfo").read_text().partition("MemAvailable:")[2].split()[0]) >> 10
 
 

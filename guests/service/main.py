@@ -1,4 +1,4 @@
-"""Runs the service until it receives a signal. Its guests continue to run after that."""
+"""Runs clusterd-guests until it receives a signal. The guests keep running after the service exits."""
 
 from __future__ import annotations
 

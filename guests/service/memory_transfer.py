@@ -1,7 +1,8 @@
-"""Copies a running guest's memory to another QEMU. Source: QEMU's docs/devel/migration.
+"""Copies a running guest's memory to another QEMU process. Source: QEMU's docs/devel/migration.
 
-QEMU resends the pages that the guest changes, until it can send the rest within the allowed pause. That pause starts at
-100 ms and doubles up to a limit. The guest is not throttled, because that would make it unresponsive for longer.
+QEMU keeps resending the pages that the guest modifies, until the remainder can be sent within the allowed downtime. The
+allowed downtime starts at 100 ms, and is doubled repeatedly up to a limit. The guest is never throttled, because
+throttling would make it unresponsive for longer than the downtime does.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ _ENDED = ("none", "completed", "failed", "cancelled")
 
 
 async def configure(instance: Instance, capability: str, *, secure: bool) -> None:
-    """Prepare either side of a migration."""
+    """Set QEMU's migration capabilities and TLS parameters, on either the source or the target."""
     wanted = {"events", capability}
     names = ("events", "pause-before-switchover", "late-block-activate")
     capabilities = [{"capability": name, "state": name in wanted} for name in names]
@@ -34,10 +35,12 @@ async def configure(instance: Instance, capability: str, *, secure: bool) -> Non
 
 
 async def send_until_paused(sender: Sender, max_pause: float, limit: int) -> None:
-    """Copy memory until QEMU pauses the guest to send the rest. The target cannot run it yet. Raises ClientError.
+    """Copy memory until QEMU pauses the guest for the final pages. Raises ClientError.
 
-    max_pause: seconds.
-    limit:     KiB per second, or 0.
+    The target cannot run the guest yet at that point.
+
+    max_pause: the longest allowed pause, in seconds.
+    limit:     KiB per second, or 0 for no limit.
     """
     instance, loop = sender.instance, asyncio.get_running_loop()
     pause = min(FIRST_PAUSE, max_pause)
@@ -64,7 +67,10 @@ async def send_until_paused(sender: Sender, max_pause: float, limit: int) -> Non
 
 
 async def wait_until_ended(instance: Instance) -> str:
-    """Wait until a migration has ended and QEMU has settled. Return `completed`, `failed`, `cancelled` or `none`."""
+    """Wait until a migration has ended and QEMU has left the run state `finish-migrate`.
+
+    Return the migration's status: `completed`, `failed`, `cancelled` or `none`.
+    """
     deadline = time.monotonic() + TIMEOUT
     while True:
         status = (await _read_state(instance))["status"]
@@ -77,9 +83,10 @@ async def wait_until_ended(instance: Instance) -> str:
 
 
 async def cancel(instance: Instance) -> None:
-    """Cancel a migration unless QEMU is sending the final pages, and wait until it has ended.
+    """Cancel a migration unless QEMU is already sending the final pages. Then wait until the migration has ended.
 
-    QEMU resumes the guest after a cancellation. During the final pages, that could make it run on both nodes.
+    QEMU resumes the guest after a cancellation. Cancelling during the final pages could therefore leave the guest
+    running on both nodes.
     """
     if (await _read_state(instance))["status"] in ("setup", "active", "pre-switchover"):
         await instance.execute("migrate_cancel")
@@ -87,7 +94,7 @@ async def cancel(instance: Instance) -> None:
 
 
 async def _read_progress(sender: Sender, timeout: float) -> dict[str, Any]:
-    """Return the migration's state. While QEMU pauses the guest, it flushes the mirrors and does not answer."""
+    """Return the migration's state. QEMU may answer late, because it flushes the disks when it pauses the guest."""
     try:
         async with asyncio.timeout(timeout):
             await sender.read_jobs()

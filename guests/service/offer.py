@@ -1,4 +1,4 @@
-"""Defines what the source of a transfer sends to its target."""
+"""Defines the request that one node sends to another to start a migration or a disk copy."""
 
 from __future__ import annotations
 
@@ -11,14 +11,15 @@ from guests.config.options import Route
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The request that starts a migration or a copy.
+    """The request that starts a migration or a disk copy.
 
-    guest:      the guest's file at the expected revision. For a running guest, the text is that of its start.
-    address:    the source's address in the network of the route.
-    sizes:      the key of each local disk -> its size in bytes.
+    guest:      the guest's configuration file at the expected revision. If the guest is running, `text` is the
+                configuration that it was started with.
+    address:    the source's address in the network used for the transfer.
+    sizes:      disk key -> size in bytes, for each local disk.
     key:        the pre-shared key for TLS.
-    identities: the key of each local disk -> its id (`Volumes.identify`).
-    ports:      the source's TCP ports, one for each connection. Version 0.3.0 sends none.
+    identities: disk key -> volume id (`Volumes.identify`), for each local disk.
+    ports:      the source's TCP ports, one for each connection. Empty if the source runs version 0.3.0.
     """
 
     guest: Guest

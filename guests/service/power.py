@@ -22,7 +22,7 @@ Answer = dict[str, object]
 
 
 async def start(host: Host, caller: Caller, vmid: int) -> Answer:
-    """Start a guest, or resume a paused one. A guest that is held after a restore is released."""
+    """Start a guest, or resume a paused one. This also lifts the hold that keeps a restored guest from starting."""
     async with host.occupy(vmid, "it is starting", caller) as activity:
         await host.require_own(vmid, even_if_held=True)
         await tree.release(host.cluster, vmid)
@@ -33,9 +33,9 @@ async def start(host: Host, caller: Caller, vmid: int) -> Answer:
 
 
 async def start_guest(host: Host, activity: Activity, event: str) -> bool:
-    """Start the guest of an activity. Return False if it was running. Raises ClientError and OSError.
+    """Start the guest `activity.vmid`. Return False if it was already running. Raises ClientError and OSError.
 
-    event: for the history, such as `was started`.
+    event: the text for the cluster log, such as `was started`.
     """
     guest = await host.require_own(activity.vmid)
     if (instance := host.running(guest.vmid)) is not None:
@@ -65,10 +65,11 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
 
 
 async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
-    """Change the revision of a guest's file, so that any pending takeover or migration fails.
+    """Give a guest's configuration file a new revision, so that any pending takeover or migration fails.
 
-    Return the guest's patience, or 0 if it is not protected.
-    obstacles: the reasons why the guest must not run if it is protected.
+    Return the seconds without a majority after which the guest is killed, or 0 if it is not protected.
+
+    obstacles: the reasons why the guest cannot run safely as a protected guest. They are ignored if it is unprotected.
     """
     change, path = tree.touch(guest), protection_path(guest.vmid)
     mark = await tree.read_file(host.cluster, path)
@@ -94,10 +95,10 @@ async def _resume(host: Host, activity: Activity, guest: Guest, instance: Instan
 
 
 async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None, force: bool) -> Answer:
-    """Press a guest's power button and wait until it is off. Needs no quorum.
+    """Press a guest's power button and wait until the guest is off. Needs no quorum.
 
-    timeout: seconds; None for the `down` of its key `startup`.
-    force:   then stop the guest, instead of raising Timeout.
+    timeout: seconds to wait; None for the `down` value in the guest's `startup` setting.
+    force:   after the timeout, stop the guest instead of raising Timeout.
     """
     async with host.occupy(vmid, "it is shutting down", caller) as activity:
         if (instance := host.running(vmid)) is not None:
@@ -144,7 +145,7 @@ async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
 
 
 async def stay_stopped(host: Host, activity: Activity) -> None:
-    """Prevent automatic starts of a guest that was stopped on purpose, until its next start or the next boot."""
+    """Keep a deliberately stopped guest from starting automatically, until a user starts it or the host reboots."""
     boot_list.remove_from_list(host.paths, activity.vmid)
     host.instances.pop(activity.vmid, None)
     host.shutting_down.discard(activity.vmid)

@@ -1,8 +1,10 @@
 """Enables and disables the automatic restart of a guest.
 
-A guest's patience is stored twice: in the tree for the other nodes, and in a local file for the guard. The guard must
-kill the guest before another node restarts it. So the local value is never greater than the one in the tree, and it
-exists whenever the tree names this node.
+A guest's patience is how long its node may be without a majority before the fencing process kills the guest. The value
+is stored twice: in the replicated tree for the other nodes, and in a local file for the fencing process.
+
+The guest must be killed before another node restarts it. The local value is therefore never greater than the replicated
+one. The local file also exists whenever the tree shows the guest as running on this node.
 """
 
 from __future__ import annotations
@@ -26,7 +28,10 @@ from guests.service.power import Answer
 
 
 async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run: bool) -> Answer:
-    """Check that a guest can be restarted safely, and then protect it. patience: in seconds."""
+    """Enable the automatic restart of a guest, after checking that another node can restart it safely.
+
+    patience: seconds without a majority after which this node kills the guest.
+    """
     if not 1 <= patience <= MAX_PATIENCE:
         raise Conflict(f"the patience must be 1 to {MAX_PATIENCE} s")
     async with host.occupy(vmid, "it is being protected", caller) as activity:
@@ -40,7 +45,10 @@ async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run:
 
 
 async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tuple[list[str], bool]:
-    """Return the nodes that could restart a guest, and whether they would need a copy. Raises Conflict."""
+    """Check that a guest can be restarted safely on another node. Raises Conflict if it cannot.
+
+    Return the nodes that could restart it, and whether they would have to use a copy of its local disks.
+    """
     status, machine = await host.cluster.status(), parse_machine(guest.vmid, guest.text)
     volumes = (await host.read_storages()).volumes(machine.disks)
     disks = [(disk, volumes[disk.key]) for disk in machine.disks if disk.volume and not disk.cdrom]
@@ -92,7 +100,7 @@ async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
 
 
 def _is_marked(host: Host, vmid: int, known: Protection | None, patience: int) -> bool:
-    """Return True if a guest is already protected with this patience."""
+    """Return True if a guest's automatic restart is already enabled with the same `patience`."""
     instance = host.running(vmid)
     if known is None or known.patience != patience:
         return False

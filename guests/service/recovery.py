@@ -1,4 +1,4 @@
-"""Adopts the running QEMUs after a restart of the service, and stops those whose guests belong to other nodes."""
+"""Reattaches to running QEMU processes after a service restart, and stops those whose guests belong to other nodes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _RECOVERY_TIMEOUT = 2.0  # seconds that the service's start waits; slower guests
 
 
 async def adopt(host: Host) -> None:
-    """Adopt the running QEMUs, and reserve each guest until its interrupted operations have been finished."""
+    """Reattach to the running QEMU processes. Each guest stays busy until its interrupted operation is resolved."""
     for name, instance in host.launcher.find_running().items():
         if name.isdecimal():
             host.instances[int(name)] = instance
@@ -33,7 +33,7 @@ async def adopt(host: Host) -> None:
 
 
 async def recover(host: Host, vmid: int) -> None:
-    """Complete or roll back the operation on a guest that was interrupted."""
+    """Complete or roll back a guest's interrupted operation."""
     async with host.occupy(vmid, "an interrupted operation is being finished") as activity:
         instance = host.running(vmid)
         while instance is not None and instance.process.is_paused():  # QEMU cannot answer until it is resumed
@@ -73,9 +73,12 @@ async def _wait_for_owner(host: Host, activity: Activity) -> tree.Guest | None:
 
 
 async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
-    """Stop a QEMU whose guest belongs to another node. without_file: also stop it if the guest has no file.
+    """Stop a guest's QEMU process on this node if the guest belongs to another node.
 
-    A file in the directory of an unknown node is ignored, because a renamed node's files are moved after the rename.
+    The process keeps running if the guest's configuration file is in the directory of an unknown node. That happens
+    briefly while a node is being renamed, before its files have been moved.
+
+    without_file: True to also stop the process if the guest has no configuration file.
     """
     async with host.occupy(vmid, "it may belong to another node") as activity:
         guest, instance = await tree.find_guest(host.cluster, vmid), host.running(vmid)
@@ -89,9 +92,10 @@ async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
 
 
 async def kill_if_elsewhere(host: Host, vmid: int) -> None:
-    """Kill a QEMU whose guest belongs to another node, without waiting for the running operation.
+    """Kill a guest's QEMU process on this node if the guest belongs to another node.
 
-    A compromised QEMU can delay any operation forever. It can also keep running after it has sent all of its memory.
+    This does not wait for the guest's current operation, because a compromised QEMU could stall it forever. Such a
+    QEMU could also keep running the guest after it has sent all memory to the migration target.
     """
     instance, record = host.running(vmid), read_record(host.paths.record(vmid, arrival.KIND))
     guest = await tree.find_guest(host.cluster, vmid)  # read last: a guest that has arrived by then is this node's

@@ -23,7 +23,7 @@ _MAX_NAMES, _MAX_TROUBLES = 20, 3  # a report must fit into one status value
 
 
 async def follow(host: Host) -> None:
-    """Keep `Host.refused` and `Host.unmet` up to date. This is a separate task, because a storage may hang."""
+    """Keep `Host.refused` and `Host.unmet` up to date. This runs in its own task, because storage access may hang."""
     while host.paths.allowed is not None:
         with suppress(ClientError):
             if not await find_other_manager(host.cluster):
@@ -59,7 +59,10 @@ def _find_refused(host: Host, storages: Storages) -> dict[str, ClientError]:
 
 
 async def _find_needs(host: Host, storages: Storages) -> dict[str, list[int]]:
-    """Return storage -> the guests that need it: this node's own, and protected ones that it may have to take over."""
+    """Return storage name -> the guests that need it on this node.
+
+    This covers this node's own guests, and the protected guests that it may have to take over.
+    """
     cluster = host.cluster
     me, protected = (await tree.require_node(cluster))["name"], await tree.read_protections(cluster)
     copied = {

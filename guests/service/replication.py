@@ -1,7 +1,8 @@
-"""Copies a guest's local disks to another node, which can then take over the guest if this one fails.
+"""Copies a guest's local disks to another node, so that the other node can take over the guest if this node fails.
 
-The first copy mirrors the full disks while the guest runs. Each copy then saves the changed blocks of all disks to
-local temporary images, as one snapshot, and sends those images. So the guest never waits for the network.
+The first run begins by mirroring the full disks while the guest is running. Every run then takes a consistent snapshot
+of the changed blocks of all disks. The snapshot is saved in local temporary images and sent from there, so the guest
+never waits for the network.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ _SPARE = 64 << 20  # bytes that must stay free beside the temporary images
 
 
 async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: str | None) -> Answer:
-    """Copy a guest's local disks now, and add a job that repeats this. schedule: None keeps the existing one."""
+    """Copy a guest's local disks to `node` now, and add a replication job that keeps the copy up to date.
+
+    schedule: when the job runs. None keeps the schedule of an existing job, or else selects the default.
+    """
     async with host.occupy(vmid, f"its disks are being copied to {node}", caller, peer=node) as activity:
         guest, file = await host.require_own(vmid), await tree.read_file(host.cluster, REPLICATION_JOBS)
         known = [job.schedule for job in jobs.read_jobs(file.text) if (job.vmid, job.target) == (vmid, node)]
@@ -60,7 +64,10 @@ async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: 
 
 
 async def copy_disks(host: Host, activity: Activity, node: str) -> int:
-    """Update the copy on another node. Return the bytes that were copied. Raises ClientError and OSError."""
+    """Update the copy of a guest's local disks on `node`, and return the number of bytes sent.
+
+    Raises ClientError or OSError on failure.
+    """
     vmid, cluster = activity.vmid, host.cluster
     guest, me, target = (
         await host.require_own(vmid),
@@ -99,7 +106,7 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
 
 
 async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Volume], node: int) -> tuple[str, int]:
-    """Send the data that the target's copy lacks. Return the new generation and the number of bytes sent."""
+    """Send the data needed to update the target's disk copy. Return the copy's new version id and the bytes sent."""
     instance, activity = sender.instance, sender.activity
     ready = await activity.wait_for(sender.target, "ready")
     base, size = ready["generation"], 0
@@ -135,9 +142,9 @@ async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Vo
 
 
 async def _add_delta(host: Host, instance: Instance, key: str, delta: Volume, size: int, needed: int) -> None:
-    """Give QEMU an unlinked temporary image for changed blocks.
+    """Create a temporary image for a disk's changed blocks, unlink its file, and attach it to QEMU.
 
-    Check the free space first: if the image cannot grow, the guest's own writes fail.
+    The free space is checked first, because the guest's own writes would fail if the image could not grow.
     """
 
     def create() -> Image:
@@ -162,7 +169,10 @@ async def _add_delta(host: Host, instance: Instance, key: str, delta: Volume, si
 
 
 def _require_room(host: Host, delta: Volume, needed: int) -> None:
-    """Raise LimitExceeded unless the file system has room for twice the `needed` bytes; the guest keeps writing."""
+    """Raise LimitExceeded unless the free space is at least twice `needed` bytes.
+
+    The margin allows for the blocks that the guest writes in the meantime.
+    """
     if host.volumes.free_space(delta) < 2 * needed + _SPARE:
         raise LimitExceeded(
             f"{host.volumes.path(delta).parent} has no room for {format_size(needed)} of changed blocks"
@@ -174,21 +184,25 @@ def _delta(key: str) -> str:
 
 
 def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
-    """Return each raw image's inode and mtime, which reveal changes by other programs. Block devices have neither."""
+    """Return the inode number and mtime of each raw image file, to detect changes made by other programs.
+
+    Block devices are skipped, because these values do not reflect changes to their content.
+    """
     files = {str(one): host.volumes.stat(one) for one in local.values() if one.name.endswith(".raw")}
     return {name: [stat.st_ino, stat.st_mtime_ns] for name, stat in files.items()}
 
 
 def _record_unchanged(host: Host, vmid: int, local: Mapping[str, Volume], node: int, generation: str) -> None:
-    """Record that a stopped guest's disks are identical to a copy. Starting the guest removes the record."""
+    """Record that a stopped guest's disks match their copy on `node`. The record is removed when the guest starts."""
     path = host.paths.record(vmid, "unchanged")
     write_record(path, {**(read_record(path) or {}), str(node): [generation, _stamps(host, local)]})
 
 
 async def _track_unchanged(host: Host, instance: Instance, vmid: int, local: Mapping[str, Volume], node: int) -> None:
-    """Create empty dirty bitmaps for raw volumes.
+    """Create empty dirty bitmaps for raw volumes, if the disks have not changed since they were last copied to `node`.
 
-    Raw images cannot store bitmaps, so this is safe only if the guest has not run since the last copy.
+    Raw images cannot store bitmaps, so their bitmaps must be recreated. A new bitmap misses all earlier changes, and is
+    therefore correct only for an unchanged disk.
     """
     generation, stamps = (read_record(host.paths.record(vmid, "unchanged")) or {}).get(str(node), ("", {}))
     if generation and stamps == await asyncio.to_thread(_stamps, host, local):
@@ -198,9 +212,9 @@ async def _track_unchanged(host: Host, instance: Instance, vmid: int, local: Map
 
 
 async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: dict[str, int]) -> Answer:
-    """Receive a copy of the disks of another node's guest.
+    """Receive a copy of a guest's disks from the node that owns the guest.
 
-    generations: each generation for which the source has dirty bitmaps -> the bytes changed since then.
+    generations: id of an earlier copy -> the bytes changed since that copy, if the source has tracked those changes.
     """
     assert caller.call is not None
     guest, copies = offer.guest, host.copies
@@ -237,7 +251,10 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
 
 
 def _create_target(host: Host, volume: Volume, size: int, base: str) -> Image:
-    """Create the volume that receives a full disk, or only the changes since the generation `base` if it is given."""
+    """Create and open the volume that receives a disk's data.
+
+    base: the generation of the existing copy if only changed blocks are sent, or "" if the full disk is sent.
+    """
     target = host.volumes.scratch(volume, "delta") if base else volume.variant("new")
     host.volumes.create(target, size)
     return host.volumes.open(target, direct=False)
@@ -246,7 +263,10 @@ def _create_target(host: Host, volume: Volume, size: int, base: str) -> Image:
 async def _receive(
     host: Host, activity: Activity, offer: Offer, images: Mapping[str, Callable[[], Image]], ready: dict[str, str]
 ) -> tuple[str, int]:
-    """Export the images until the source has written them. Return the new generation and its Unix time."""
+    """Export the images over NBD, and wait until the source node has finished writing to them.
+
+    Return the new copy's version id (generation) and the Unix time of its snapshot.
+    """
     source = activity.caller.call
     assert source is not None
     instance = await host.launcher.launch_disks(activity.vmid, images)
@@ -260,13 +280,16 @@ async def _receive(
 
 
 async def _require_owner(host: Host, offer: Offer) -> None:
-    """Raise Conflict unless the source owns the guest. A former owner must not overwrite the copy."""
+    """Raise Conflict unless the sending node owns the guest.
+
+    This keeps a former owner from overwriting this node's copy of the disks.
+    """
     if (await tree.require_guest(host.cluster, offer.guest.vmid)).node != offer.guest.node:
         raise Conflict(f"guest {offer.guest.vmid} no longer belongs to {offer.guest.node}")
 
 
 async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answer:
-    """Stop tracking a running guest's changes for a node, and abort a copy that is in progress."""
+    """Stop tracking a running guest's changed blocks for replication to `node`, and abort any copy in progress."""
     async with host.occupy(vmid, "its replication is being removed", caller):
         host.set_trouble(vmid, f"copy to {node}", None)
         if (instance := host.running(vmid)) is not None:

@@ -1,4 +1,4 @@
-"""Makes the kernel drop the packets for a TCP socket that do not come from one sender. Source: socket(7)."""
+"""Filters a TCP socket in the kernel, so that it receives packets from only one sender. Source: socket(7)."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ _DROP, _KEEP = step(RETURN, 0), step(RETURN, -1)
 
 
 def accept_only(listener: socket.socket, address: str, ports: Collection[int]) -> None:
-    """Drop all packets for a socket except those from these ports of `address`. Raises OSError.
+    """Make the kernel drop all packets for a socket, except those sent from `address` and one of `ports`.
 
-    Without ports, any port is accepted. A process that receives the socket cannot remove the filter.
+    If `ports` is empty, any source port is accepted. The filter is locked, so a process that is handed the socket
+    cannot remove it. Raises OSError on failure.
     """
     packed = ipaddress.ip_address(address.partition("%")[0]).packed
     start, steps = _IP_HEADER + (12 if len(packed) == 4 else 8), []

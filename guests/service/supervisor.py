@@ -1,6 +1,7 @@
-"""Compares this node's QEMUs with the tree whenever either changes, and starts the operations that are due.
+"""Reconciles this node's QEMU processes with the replicated tree, and starts the operations that are due.
 
-The supervisor never waits for an operation. Each one runs in its own task, and checks its conditions again.
+The supervisor runs whenever a process or the tree changes. It never waits for an operation. Each operation runs in its
+own task, and rechecks its own preconditions.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ class _View:
 
 
 class Supervisor:
-    """Keeps this node's guests in line with the tree."""
+    """Keeps the guests running on this node consistent with the configuration in the replicated tree."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
@@ -85,7 +86,7 @@ class Supervisor:
         self._restarts: dict[int, list[float]] = {}
 
     async def run(self) -> None:
-        """Supervise until cancelled."""
+        """Check this node's guests after every change and at regular intervals, until the task is cancelled."""
         host = self._host
         async with asyncio.TaskGroup() as group:
             group.create_task(_forever(self._follow_verdicts))
@@ -168,10 +169,13 @@ class Supervisor:
         is_copy: bool = False,
         even_if_busy: bool = False,
     ) -> None:
-        """Run `work` in a task, unless the guest is busy or the same work has just run. Report a failure as a problem.
+        """Run `work` for a guest in a task, unless the guest is busy or the same work has just run.
 
-        pause:   seconds before it can be repeated after a success.
-        is_copy: the work has the rank BACKGROUND, so it must not abort other work of that rank.
+        A failure is reported as a problem of that guest.
+
+        pause:   the seconds to wait after a success before the same work may run again.
+        is_copy: True if the work is a disk copy. Disk copies have the rank BACKGROUND, so they must wait for other
+                 background work instead of aborting it.
         """
         key, wait = (vmid, subject), self._not_before.get((vmid, subject), 0.0) - time.monotonic()
         other = self._host.activities.get(vmid)
@@ -235,7 +239,10 @@ class Supervisor:
             )
 
     def _clear_troubles(self, view: _View) -> None:
-        """Clear the problems of guests and jobs that no longer concern this node, and report copies without a job."""
+        """Clear the problems of guests and replication jobs that no longer involve this node.
+
+        Also report the disk copies on this node that no replication job updates.
+        """
         own = {vmid for vmid, node in view.owners.items() if node == view.me}
         offline = {node["name"] for node in view.status["nodes"] if not node["online"]}
         own_jobs = [job for job in view.jobs if job.vmid in own and not job.disabled]
@@ -277,7 +284,10 @@ class Supervisor:
                 self._wake_in(left)
 
     def _keep_running(self, view: _View) -> None:
-        """Restart this node's protected guests that should be running, and put the running ones under the guard."""
+        """Restart this node's protected guests that are down but should be running.
+
+        Also make sure that the protected guests that are running can be fenced.
+        """
         host, booting = self._host, boot_list.read_boot_list(self._host.paths)
         for vmid, protection in view.protections.items():
             if view.owners.get(vmid) != view.me or not protection.node or booting is None or vmid in booting:
@@ -321,7 +331,10 @@ class Supervisor:
         return (await tree.read_protections(self._host.cluster)).get(vmid)
 
     def _restart_orphans(self, view: _View) -> None:
-        """Restart the protected guests of absent nodes. The nodes take turns, in an order that depends on the guest."""
+        """Restart the protected guests of absent nodes on this node.
+
+        The remaining nodes attempt a restart one after another. Their order depends on the guest's number.
+        """
         host, names = self._host, sorted(view.reports.keys() | {view.me})
         ids = {node["name"]: node["id"] for node in view.status["nodes"]}
         for vmid, protection in view.protections.items():
@@ -345,7 +358,7 @@ class Supervisor:
                 host.set_trouble(vmid, "restart", Trouble("error", text, fix, code="guest_down_with_copy"))
 
     def _copy_disks(self, view: _View) -> None:
-        """Start the copies that are due, the most overdue first."""
+        """Start the replication jobs that are due, beginning with the most overdue one."""
         due, online = [], {node["name"] for node in view.status["nodes"] if node["online"]}
         for job in (job for job in view.jobs if view.owners.get(job.vmid) == view.me and not job.disabled):
             if job.vmid in view.held:
@@ -370,7 +383,10 @@ class Supervisor:
 
 
 def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
-    """Return the problem that keeps a job's copy from being up to date, or None. report: the target node's."""
+    """Return the problem that prevents a replication job from keeping its copy up to date, or None.
+
+    report: the target node's report.
+    """
     text, command = (
         f"guest {job.vmid} is not copied to {job.target}",
         f"clusterctl guest replicate {job.vmid} {job.target}",

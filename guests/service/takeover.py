@@ -1,4 +1,4 @@
-"""Takes a guest from a node that is offline: by hand, or automatically if the guest is protected."""
+"""Takes over a guest from an offline node, either on request or automatically if the guest is protected."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ from guests.service.power import Answer, start_guest
 
 
 class _Orphan(NamedTuple):
-    """A guest of an offline node that this node could run.
+    """A guest whose node is offline, and which this node could run.
 
-    copy: this node's copy of the local disks; None if it has none.
-    wait: seconds until the guest has certainly been killed; infinity if no such time is known.
+    copy: this node's copy of the guest's local disks, or None.
+    wait: seconds until the old node is certain to have killed the guest; infinity if that is never certain.
     """
 
     guest: Guest
@@ -41,9 +41,9 @@ class _Orphan(NamedTuple):
 
 
 async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tuple[int, str] | None) -> Answer:
-    """Check whether this node can take a guest from the offline `node`, and take it if the user has confirmed.
+    """Check whether this node can take over a guest from the offline `node`, and do so if the user has confirmed.
 
-    confirmed: the field `confirm` of an earlier call's answer, or None to check only.
+    confirmed: None to run only the checks. To take the guest, pass the `confirm` value that such a check returned.
     """
     async with host.occupy(vmid, f"it is being taken from {node}", caller) as activity:
         orphan = await _examine(host, vmid)
@@ -71,7 +71,7 @@ async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tupl
 
 
 async def restart_here(host: Host, vmid: int) -> None:
-    """Take over and start a protected guest once its old node must have killed it. Raises ClientError on failure."""
+    """Take over and start a protected guest, if its old node is certain to have killed it. Raises ClientError."""
     async with host.occupy(vmid, "it is being restarted after the loss of its node") as activity:
         orphan = await _examine(host, vmid)
         if orphan.wait or orphan.local:
@@ -114,7 +114,10 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
 
 
 async def _move_here(host: Host, activity: Activity, orphan: _Orphan) -> None:
-    """Move the guest's file to this node. Do not retry: the owner may have returned, which the checks must detect."""
+    """Move a guest's configuration file from its offline node to this node.
+
+    A failed attempt is not retried here, because the old node may have come back online.
+    """
     guest = orphan.guest
     if orphan.copy is not None:
         await asyncio.to_thread(host.copies.finish, guest.vmid, orphan.storages)

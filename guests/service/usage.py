@@ -1,4 +1,4 @@
-"""Publishes the resource usage of this node's guests, in the columns of Proxmox VE, for monitoring programs."""
+"""Publishes the resource usage of this node's guests for monitoring programs, in Proxmox VE's column format."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ class Usage:
         self._ticks: dict[Process, int] = {}
 
     async def publish(self, owners: dict[int, str]) -> None:
-        """Publish the lines if they are due. owners: this node's guests."""
+        """Publish the guests' metrics if the report interval has passed.
+
+        owners: guest number -> node name, for this node's guests only.
+        """
         seconds = time.monotonic() - self._last
         if seconds < 0.9 * reports.INTERVAL or not owners:
             return

@@ -1,4 +1,7 @@
-"""Defines the dialogs that create, start, stop and move guests. A guest's page links to them with the parameter ID."""
+"""Defines the dialogs that create, start, stop and move guests.
+
+A guest's page links to these dialogs, and passes the guest's number in the URL parameter `ID`.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ if TYPE_CHECKING:
 
 
 def _about_guest(describe: Describe) -> Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]:
-    """Return a dialog builder for the guest in the request's URL. It adds the guest's number, name and page."""
+    """Return a function that builds a dialog for the guest in the request's URL.
+
+    It adds the guest's number and name to the title, and links back to the guest's page by default.
+    """
 
     async def build(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
         overview, wanted = await read_overview(cluster), request.query_params.get("ID", "")
@@ -45,7 +51,10 @@ def _fixed(name: str, value: str) -> Field:
 
 
 def _node_field(name: str, label: str, overview: Overview, without: str = "", prefer: str = "") -> Field:
-    """Return a field for choosing a node. The default is `prefer`, else the node with the most free memory."""
+    """Return a form field for choosing a node.
+
+    It defaults to `prefer`, or else to the node with the most free memory.
+    """
     choices, reports = [], overview.reports
     for node in (node for node in overview.nodes if node["name"] != without):
         if report := reports.get(node["name"]):

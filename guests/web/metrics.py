@@ -8,7 +8,7 @@ from guests.cluster.overview import read_overview, read_reports
 
 
 async def guest_metrics(cluster: AsyncClient) -> list[Metric]:
-    """Return the metrics; none if no node runs the service."""
+    """Return the metrics of all guests, or an empty list if no node runs clusterd-guests."""
     if not await read_reports(cluster):
         return []
     info = gauge("clusterd_guest_info", "A guest, its node and its state. The value is always 1.")

@@ -24,7 +24,7 @@ MAX_CONNECTIONS = 2000
 
 
 class Arbiter:
-    """Tracks the client connections and dispatches input to the session of each."""
+    """The arbiter's protocol core, which tracks client connections and passes input to the matching session."""
 
     __slots__ = ("_clusters", "_disk", "_due", "_events", "_log", "_sessions")
 
@@ -61,8 +61,8 @@ class Arbiter:
     def on_secured(self, client: int, cluster: str, now: float, alias: str = "") -> None:
         """Handle a completed TLS handshake.
 
-        cluster: the name in the client's certificate, or "" if it has none.
-        alias:   if not empty, the cluster name to use instead for the node's votes and record.
+        cluster: the cluster name in the client's certificate, or "" if there is none.
+        alias:   if not empty, the arbiter keeps the node's votes and record under this name instead of `cluster`.
         """
         self._advance(now)
         session = self._sessions.get(client)
@@ -77,7 +77,7 @@ class Arbiter:
             self._after(session)
 
     def on_saved(self, receipt: int, error: str | None, now: float) -> None:
-        """Handle a completed write of a record or a disk probe. `error` is None if the data is on disk."""
+        """Handle the result of writing a record file or probing the disk. `error` is None on success."""
         self._advance(now)
         self._clusters.on_saved(receipt, error, now)
         self._find_next_deadline()
@@ -89,7 +89,10 @@ class Arbiter:
             session.answer_enrollment(reply)
 
     def rename(self, alias: str, cluster: str, now: float) -> None:
-        """Move the nodes that use `alias` to the name `cluster`. The caller closes that cluster's old connections."""
+        """Move the nodes that are connected under the name `alias` to the cluster named `cluster`.
+
+        The caller must close any older connections of `cluster`.
+        """
         self._advance(now)
         for session in self._sessions.values():
             if session.alias == alias:
@@ -98,18 +101,21 @@ class Arbiter:
         self._find_next_deadline()
 
     def restart(self, cluster: str, now: float) -> None:
-        """Prepare for another cluster to take over this name, so that its nodes cannot renew the old vote."""
+        """Reset the voting state of `cluster`, so that a new cluster with the same name cannot inherit its vote."""
         self._clusters.restart(cluster, now)
 
     def forget(self, cluster: str) -> None:
-        """Drop the record of a cluster whose connections are being closed for good."""
+        """Forget a cluster's record, because the cluster's connections are being closed permanently."""
         self._clusters.forget(cluster)
 
     def next_event(self) -> Event | None:
         return self._events.popleft() if self._events else None
 
     def next_timeout(self) -> float | None:
-        """Return the time of the next deadline, or None. It may be too early, because messages postpone deadlines."""
+        """Return the time of the next deadline, or None.
+
+        The time may be earlier than necessary, because it is not updated when a message postpones a deadline.
+        """
         return None if self._due == math.inf else self._due
 
     def handle_timeout(self, now: float) -> None:
@@ -119,10 +125,10 @@ class Arbiter:
         return ArbiterStatus(len(self._sessions), self._clusters.status(), self._disk.error)
 
     def _advance(self, now: float) -> None:
-        """Process expired deadlines. This must happen before any other input is processed.
+        """Handle expired deadlines. Call this before processing any input.
 
-        If this process was paused, messages that arrived during the pause must not keep their sessions alive. Their
-        senders have already stopped counting the arbiter's vote.
+        If this process was paused, messages queued during the pause must not revive sessions that have timed out. The
+        senders of those messages have already stopped counting the arbiter's vote.
         """
         self._log.now = now
         if now < self._due:

@@ -1,6 +1,7 @@
-"""Connects a node to its arbiter: greeting, TLS, introduction, then reports and votes until the connection is lost.
+"""Connects a node to its arbiter, reports the node's state, and receives the arbiter's votes.
 
-The client retries forever and waits a little longer after each failure. A new ring ends the wait.
+A connection starts with a greeting (PREINIT), the TLS handshake and an introduction (INIT). The client retries forever
+and waits a little longer after each failure. When a new ring forms, it retries at once.
 
 A vote is valid for one ring and for a limited time (heartbeat.py). When a new ring forms, the vote ends at once, and
 the arbiter must vote again.
@@ -9,8 +10,9 @@ An arbiter with the witness extension (a *witness*) also learns which members ha
 nodes only after its previous vote has expired, so a vote survives a short disconnection. An arbiter without the
 extension is a corosync-qnetd. It receives only what corosync-qdevice would send, and its vote ends with the connection.
 
-A witness treats a membership report as proof that the members are still together. This node therefore reports a ring
-only while its lease on that ring is valid. After a pause, the other members may have left the ring and kept writing.
+A witness treats a membership report as proof that the members are still together. If this process was paused, however,
+the other members may have formed a new ring and kept writing. This node therefore reports a ring only while its lease
+on that ring is valid.
 """
 
 from __future__ import annotations
@@ -91,11 +93,11 @@ class Attempt:
 
 @dataclass(slots=True)
 class Established:
-    """An accepted connection.
+    """The state of a connection that the arbiter has accepted.
 
-    witness: the arbiter supports the witness extension.
+    witness: True if the arbiter supports the witness extension.
     echo_at: when to send the next echo request.
-    votes:   the votes that the arbiter has sent since the last echo request.
+    votes:   the number of votes that the arbiter has sent since the last echo request.
     """
 
     witness: bool
@@ -107,8 +109,9 @@ class Established:
 class Ballot:
     """The arbiter's vote for the current ring.
 
-    pending: the arbiter has not answered yet.
-    until:   when the vote expires, if the arbiter is reconsidering it or the connection was lost; otherwise infinity.
+    pending: True if the arbiter has not answered yet.
+    until:   when the vote expires. This is infinity unless the arbiter is reconsidering its vote or the connection has
+             been lost.
     """
 
     cast: bool = False
@@ -151,8 +154,8 @@ class DeviceClient:
     ) -> None:
         """Create the client. It connects once the first ring has formed.
 
-        hold:      the seconds that all ring members may need to learn that the arbiter's vote at this node has ended.
-        has_lease: returns True if, at the given time, no member can have left the current ring unnoticed.
+        hold:      how many seconds the other members may need to learn that this node has lost the arbiter's vote.
+        has_lease: a function that returns True if no member can have left the ring by the given time.
         """
         self.me = me
         self.options = options
@@ -209,19 +212,25 @@ class DeviceClient:
         self._enter(Attempt(Step.INTRODUCING, now + self.options.connect_timeout), now)
 
     def on_disconnected(self, reason: str, now: float) -> None:
-        """Handle a failed attempt or a lost connection. reason: a clause without a period."""
+        """Handle a failed connection attempt or a lost connection.
+
+        reason: a short description, without a final period.
+        """
         if self._step is Step.INTRODUCING:  # arbiters close the connection if they reject a certificate
             self.on_rejected(f"it probably rejects this cluster's certificate ({reason})", now)
         elif not isinstance(self._phase, Pause):
             self._lose(reason, now)
 
     def on_rejected(self, reason: str, now: float) -> None:
-        """Handle a failure that will recur until the arbiter is set up again. reason: a clause without a period."""
+        """Handle a connection failure that will recur until the arbiter is set up again.
+
+        reason: a short description, without a final period.
+        """
         if not isinstance(self._phase, Pause):
             self._lose(reason, now, "refused")
 
     def receive(self, data: bytes, now: float) -> None:
-        """Handle bytes from the arbiter: in clear text before StartTls, and from TLS after it."""
+        """Handle bytes from the arbiter: plain text before TLS starts, and decrypted data afterwards."""
         if not self._allowance.take(now, len(data)) and not isinstance(self._phase, Pause):
             self._close("it sends too much", now)
             return
@@ -242,7 +251,10 @@ class DeviceClient:
         self._hurry(now)
 
     def close(self, now: float) -> None:
-        """End the client, because this node is leaving or no longer has a quorum device. Its vote ends at once."""
+        """Shut down the client, because this node is leaving or no longer has a quorum device.
+
+        This node stops counting the arbiter's vote at once.
+        """
         phase = self._phase
         if isinstance(phase, Established):
             self._ballot = Ballot()
@@ -256,7 +268,7 @@ class DeviceClient:
     # -- the node's data -------------------------------------------------------------------------------------
 
     def set_membership(self, ring_id: RingId, members: Sequence[NodeId], stores: Stores | None, now: float) -> None:
-        """Set the current ring. A new one ends the vote.
+        """Set the current ring. If the ring has changed, the arbiter's previous vote no longer counts.
 
         stores: the state of the members' stores; None until it is known.
         """
@@ -271,7 +283,7 @@ class DeviceClient:
         self._report(now)
 
     def set_quorum(self, quorate: bool, members: Sequence[NodeId], configured: Sequence[NodeId], now: float) -> None:
-        """Set whether this node is quorate, along with the current members and the configured nodes."""
+        """Report this node's quorum state to the arbiter, with the current members and the configured nodes."""
         if self._quorate and not quorate:
             self._hurry(now)
         self._quorate = quorate
@@ -284,7 +296,7 @@ class DeviceClient:
         self._report(now)
 
     def set_options(self, options: DeviceOptions, hold: float, now: float) -> None:
-        """Apply new settings. All except the heuristics need a new connection."""
+        """Apply new quorum device settings. Reconnect unless the change affects only the heuristics."""
         old, self.options = self.options, options
         if hold != self._hold:
             self._hold = hold
@@ -300,7 +312,10 @@ class DeviceClient:
         self._report(now)
 
     def on_lease(self, now: float) -> bool:
-        """Send any report that was waiting for the lease to be renewed. Return True if events are waiting."""
+        """Send any membership report that was held back until this node's lease on the ring was renewed.
+
+        Return True if the client has events for the caller to process.
+        """
         if self._reports.awaits_lease:
             self._report(now)
         return bool(self.events)
@@ -311,9 +326,10 @@ class DeviceClient:
         self._report(now)
 
     def confirm(self, confirmation: RecoveryClaim, now: float) -> None:
-        """Ask the witness to record an operator's recovery. The new record arrives as `VoteChanged.answer`.
+        """Ask the arbiter to record that an operator is recovering the cluster from one node's data.
 
-        Raises Refused if there is no connection to a witness, or if the members' stores are not known yet.
+        The new record arrives as `VoteChanged.answer`. Raises Refused if no arbiter with the witness extension is
+        connected, or if the state of the members' stores is not known yet.
         """
         if not isinstance(self._phase, Established) or not self._phase.witness:
             raise Refused("the arbiter is not connected, but must record the recovery: try again later")
@@ -430,7 +446,7 @@ class DeviceClient:
             self._send(Message(MessageKind.VOTE_INFO_REPLY, seq=message.seq), now)
 
     def _on_vote(self, session: Established, vote: Vote, ring: RingId) -> bool:
-        """Apply a vote, and return True if the arbiter refuses this ring.
+        """Apply a vote from the arbiter, and return True if the vote is a refusal (NACK) for the current ring.
 
         The vote is ignored if it is for another ring, or if this node has not yet reported the current ring's members.
         """
@@ -446,7 +462,7 @@ class DeviceClient:
         return vote == Vote.NACK
 
     def _adapt_heartbeat(self, now: float) -> None:
-        """Request another heartbeat interval if the round trip has changed."""
+        """Request a different heartbeat interval if the round-trip time to the arbiter has changed."""
         if interval := self._heartbeat.next_interval():
             request = Message(
                 MessageKind.SET_OPTION, heartbeat_ms=round(interval * 1000), witness=self._offer(interval)
@@ -485,7 +501,10 @@ class DeviceClient:
             self.events.append(RunHeuristics(timeout))
 
     def _publish(self, now: float, broken: bool = False) -> None:
-        """Emit VoteChanged if the vote has changed. broken: the arbiter may have voted for other nodes."""
+        """Emit VoteChanged if the vote has changed or `broken` is set.
+
+        broken: True if the arbiter may have given its vote to other nodes.
+        """
         session, ballot = self._phase if isinstance(self._phase, Established) else None, self._ballot
         cast = ballot.cast and now < self._vote_until
         vote = VoteChanged(
@@ -537,7 +556,7 @@ class DeviceClient:
         self._log.info(f"device: connected to the arbiter {self.options.host}: {_KINDS_OF_ARBITERS[witness]}")
 
     def _hurry(self, now: float) -> None:
-        """End the wait for the next attempt, because the vote may be needed now."""
+        """Skip the delay before the next connection attempt, because the arbiter's vote may be needed now."""
         if isinstance(self._phase, Pause):
             self._failures = 0
             self._enter(Pause(now), now)

@@ -18,7 +18,7 @@ class Connect:
 
 @dataclass(frozen=True, slots=True)
 class StartTls:
-    """Start TLS on the connection, as its client. `DeviceClient.on_secured` or `on_disconnected` reports the result."""
+    """Start TLS as the client. Pass the result to `DeviceClient.on_secured` or `on_disconnected`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,16 +30,19 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Disconnect:
-    """Close the connection, or abort the attempt. Queued data may still be sent. Do not report back to the client."""
+    """Close the connection or abort the connection attempt, without calling `DeviceClient.on_disconnected`.
+
+    Data that is already queued may still be sent.
+    """
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class RunHeuristics:
-    """Run the commands of the heuristics, and stop any earlier run. `DeviceClient.on_heuristics` reports the result.
+    """Run the heuristics commands, stopping any earlier run. Pass the result to `DeviceClient.on_heuristics`.
 
-    timeout: seconds after which the run has failed.
+    timeout: the number of seconds after which the run counts as failed.
     """
 
     timeout: float
@@ -47,15 +50,15 @@ class RunHeuristics:
 
 @dataclass(frozen=True, slots=True)
 class VoteChanged:
-    """The arbiter's vote at this node, or its expiry time, has changed.
+    """The event that the arbiter's vote for this node, or the vote's expiry time, has changed.
 
-    cast:        the arbiter votes for `ring_id`.
+    cast:        True if the arbiter votes for `ring_id`.
     valid_until: when the vote expires unless it is renewed.
-    connected:   the connection to the arbiter is up. A witness's vote may outlast the connection.
-    pending:     the arbiter has not answered for this ring yet, but probably will.
-    witness:     the arbiter supports the witness extension, so its vote counts for the whole ring.
-    broken:      the arbiter has refused this node, or the connection was lost. The arbiter may now vote for others.
-    answer:      the witness's explanation of its vote; None if it has not sent one yet.
+    connected:   True if the connection to the arbiter is up. With the witness extension, a vote may outlast it.
+    pending:     True if the arbiter has not answered for this ring yet, but probably will.
+    witness:     True if the arbiter supports the witness extension. Its vote then counts for the whole ring.
+    broken:      True if the arbiter has refused this node or the connection was lost. It may now vote for other nodes.
+    answer:      with the witness extension, the arbiter's explanation of its vote; None until one has arrived.
     """
 
     ring_id: RingId = NO_RING

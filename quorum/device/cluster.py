@@ -35,19 +35,19 @@ class RingReport:
 
 @dataclass(slots=True)
 class Member:
-    """A node that is connected to the arbiter.
+    """The arbiter's state for one connected node.
 
     client:       the number of the node's connection.
     ring:         the last ring that the node has reported.
     config:       the configured nodes; empty until the node has reported them.
-    members:      the members of its ring; empty until the node has reported them.
+    members:      the members of the node's ring; empty until the node has reported them.
     heartbeat:    the heartbeat interval in seconds.
-    keep_active:  in a tie, the node prefers the partition that already has the vote.
-    seq:          the number of the last VOTE_INFO.
+    keep_active:  True if the node requests that ties go to the partition that already has the vote.
+    seq:          the sequence number of the last VOTE_INFO message sent to the node.
     vote, since:  the last ACK or NACK, and when the vote last changed.
     voted_ring:   with the witness extension, the ring to which the last vote applies.
-    released:     the node has given up the vote, and counts none until it reports a ring again.
-    answer:       with the witness extension, the explanation of the last vote or of its delay.
+    released:     True if the node has given up the vote. It does not count the vote again until it reports a ring.
+    answer:       with the witness extension, the explanation of the last vote, or of why the vote is delayed.
     """
 
     client: int
@@ -75,7 +75,7 @@ class Member:
 
     @property
     def hold(self) -> float:
-        """The seconds for which the node may count a vote after its last message."""
+        """The number of seconds for which the node may still count the arbiter's vote after its last message."""
         longest = self.witness.hold if self.witness else 0.0
         return min(MAX_HOLD, max(longest, SILENT_HEARTBEATS * self.heartbeat))
 
@@ -110,7 +110,7 @@ class Cluster:
         self._events.append(Send(member.client, encode(message)))
 
     def send_vote(self, member: Member, vote: Vote, now: float, answer: WitnessAnswer | None = None) -> None:
-        """Send a vote that the node has not asked for. Its reply contains `member.seq`."""
+        """Send an unsolicited vote to a node. The node acknowledges it with the sequence number `member.seq`."""
         member.seq += 1
         member.record_vote(vote, now)
         self.send(member, Message(MessageKind.VOTE_INFO, seq=member.seq, vote=vote, ring=member.ring, answer=answer))
@@ -124,7 +124,11 @@ class Cluster:
         return sum(1 if each.heuristics is None else 2 * each.heuristics for each in present), len(present)
 
     def preferred(self, nodes: tuple[NodeId, ...]) -> NodeId:
-        """Return the node that wins a tie: the configured one, or the lowest or highest of `nodes` (not empty)."""
+        """Return the node whose partition wins a tie.
+
+        Depending on the tie breaker, this is a configured node id, or the lowest or highest id in `nodes`. `nodes` must
+        not be empty.
+        """
         if self.tie_breaker.mode == TieMode.NODE:
             return self.tie_breaker.node
         return min(nodes) if self.tie_breaker.mode == TieMode.LOWEST else max(nodes)

@@ -1,4 +1,4 @@
-"""Finds the cluster and the voting rule of each connected node."""
+"""Assigns each connected node to its cluster, and selects the voting rule for that cluster."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Clusters:
     ) -> None:
         """Load the stored record of each cluster.
 
-        started_at: when the arbiter restarted, or None if no earlier process can have voted.
+        started_at: the time of the arbiter's restart, or None if no votes can have been cast before this start.
         """
         self._events = events
         self._log = log
@@ -60,7 +60,7 @@ class Clusters:
                 log.error(f"arbiter: the record of cluster {name} is unreadable and will be ignored: {error}")
 
     def join(self, name: str, member: Member, algorithm: Algorithm, tie_breaker: TieBreaker) -> VotingRule | ErrorCode:
-        """Add a node to its cluster and return the cluster's rule, or the reason for the refusal."""
+        """Add a node to its cluster. Return the cluster's voting rule, or an error code if the node is refused."""
         rule = self._rules.get(name)
         if rule is None:
             rule = self._create(name, member, algorithm)
@@ -93,13 +93,16 @@ class Clusters:
         self._witnessed.pop(name, None)
 
     def restart(self, name: str, now: float) -> None:
-        """Discard a cluster's state except for its record, and wait for its last vote to expire."""
+        """Reset a cluster's state as if the arbiter had restarted. Only the record on disk is kept."""
         if (old := self._witnessed.get(name)) is not None:
             log = RateLimitedLog(self._log)
             self._witnessed[name] = WitnessedVotes(Cluster(name, self._events), old.file, now, log)
 
     def rename(self, alias: str, name: str, now: float) -> None:
-        """Replace the cluster `name` with the cluster `alias`, which keeps its votes but starts a new record."""
+        """Rename the cluster `alias` to `name`, replacing any cluster of that name.
+
+        The renamed cluster keeps its votes, but starts with an empty record.
+        """
         rule, witnessed = self._rules.pop(alias, None), self._witnessed.pop(alias, None)
         if rule is None:
             return
@@ -134,7 +137,7 @@ class Clusters:
         )
 
     def _create(self, name: str, member: Member, algorithm: Algorithm) -> VotingRule | None:
-        """Return the rule for the first node of a cluster, or None if there are too many clusters."""
+        """Return the voting rule for a cluster whose first node is connecting; None if there are too many clusters."""
         if member.witness is not None:
             if name not in self._witnessed and len(self._witnessed) >= MAX_CLUSTERS:
                 return None

@@ -1,11 +1,12 @@
-"""Reads and writes the cluster's credentials for its arbiter: the file priv/qdevice.pem in the tree.
+"""Reads and writes the cluster's credentials for its arbiter: the file priv/qdevice.pem in the cluster file system.
 
-All nodes share one key. The lines before the first PEM block list the nodes that have received the key:
+All nodes share one private key. The lines before the first PEM block list the nodes that have received it:
 
     Node: IDENTITY          the public key of a node (`identity` in corosync.conf), in hexadecimal
 
-A removed node keeps its copy of the key. The key is therefore replaced as soon as a listed node is no longer in the
-cluster. The file for a corosync-qnetd has no such lines, because only that arbiter's administrator can sign a new key.
+A removed node keeps its copy of the shared key. The key is therefore replaced as soon as a listed node is no longer in
+the cluster. If the arbiter is a corosync-qnetd, the file has no such lines. The key cannot be replaced automatically in
+that case, because only the arbiter's administrator can sign a new one.
 """
 
 from __future__ import annotations
@@ -25,10 +26,10 @@ _NODE = re.compile(rb"^Node: ([0-9a-f]{64})\r?$", re.MULTILINE)
 
 @dataclass(frozen=True, slots=True)
 class DeviceCredentials:
-    """The key and certificate of the cluster, and the arbiter's certificate authority, all in PEM format.
+    """The cluster's private key and certificate, and the arbiter's CA certificate, all in PEM format.
 
-    nodes:       the public keys of the nodes that have had this key.
-    provisional: the arbiter forgets the key unless it is confirmed. This is not part of the file.
+    nodes:       the public keys of the nodes that have received the private key.
+    provisional: True if the arbiter will discard the key unless the enrollment is confirmed. Not stored in the file.
     """
 
     key: bytes
@@ -43,7 +44,10 @@ class DeviceCredentials:
 
     @classmethod
     def decode(cls, data: bytes) -> DeviceCredentials:
-        """Read the file's content. Raises ValueError."""
+        """Parse the content of the credentials file.
+
+        Raises ValueError if the file is too large, or does not contain exactly one private key and two certificates.
+        """
         if len(data) > MAX_BYTES:
             raise ValueError(f"{len(data)} bytes are too many for a key and its certificates")
         blocks = [(match[1], match[0]) for match in _BLOCK.finditer(data)]

@@ -1,7 +1,8 @@
 """Tracks whether the arbiter's disk works.
 
-A healthy cluster causes no writes, so a failed disk would go unnoticed until half of the nodes need the vote. The
-arbiter therefore probes its disk regularly. The result is reported to the nodes; no vote depends on it.
+The arbiter writes nothing while a cluster is healthy. A failed disk would thus go unnoticed until the cluster splits
+evenly and needs the arbiter's vote. To detect a failure earlier, the arbiter probes its disk regularly. The result is
+reported to the nodes, but does not affect any vote.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ WRITE_TIMEOUT = 5.0
 
 
 class Disk:
-    """Requests all of the arbiter's writes, and derives the disk's health from the latest result.
+    """Issues all of the arbiter's write requests, and determines the disk's health from the latest result.
 
     works: whether the disk works; None until the first write has finished.
     error: the reason why the disk does not work, or "".
@@ -42,7 +43,7 @@ class Disk:
         self.handle_timeout(now)
 
     def save(self, cluster: str, data: bytes, now: float) -> int:
-        """Request the write of a record, and return its receipt."""
+        """Request a write of a cluster's record. Return the receipt that `on_saved` will be called with."""
         receipt = self._start_write(now)
         self._events.append(SaveRecord(receipt, cluster, data))
         return receipt
@@ -60,7 +61,7 @@ class Disk:
             self._probe_at = min(self._probe_at, now + PROBE_AGAIN)
 
     def next_timeout(self) -> float:
-        """Return the next deadline; infinity while a probe hangs."""
+        """Return the time of the next disk probe or write deadline; infinity while only overdue writes remain."""
         return min((self._probe_at if self._probe is None else inf, *self._writes.values()))
 
     def handle_timeout(self, now: float) -> None:

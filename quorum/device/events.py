@@ -1,4 +1,4 @@
-"""Defines the events that the arbiter's core returns to its process, and the answer to a request for a certificate."""
+"""Defines the events that the arbiter's core passes to its I/O layer, and the reply to a certificate request."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class StartTls:
-    """Start TLS on the connection, as its server.
+    """Start TLS on the connection, acting as the server.
 
-    received: bytes that the core has received and that already belong to TLS.
+    received: bytes that have already been read from the connection and must be passed to the TLS layer.
     """
 
     client: int
@@ -36,7 +36,8 @@ class Close:
 class SaveRecord:
     """Replace the record file of `cluster` with `data`, and pass the result to `Arbiter.on_saved`.
 
-    Report success only once the file is on disk, because a vote depends on it. Only a cluster's newest request matters.
+    Report success only once the file is on disk, because a vote depends on it. A newer request for the same cluster
+    supersedes an older one.
     """
 
     receipt: int
@@ -46,20 +47,21 @@ class SaveRecord:
 
 @dataclass(frozen=True, slots=True)
 class ProbeDisk:
-    """Test the disk by writing a separate small file like a record. Pass the result to `Arbiter.on_saved`."""
+    """Test the disk by writing a small file in the same way as a record. Pass the result to `Arbiter.on_saved`."""
 
     receipt: int
 
 
 @dataclass(frozen=True, slots=True)
 class Enroll:
-    """A request for a certificate. Answer it with `Arbiter.answer_enrollment`.
+    """A client's request for a certificate. Answer it with `Arbiter.answer_enrollment`.
 
-    cluster:    the cluster's name, as in the request; not verified.
-    authorized: the client has proven with its current certificate that it belongs to this cluster.
+    cluster:    the cluster name given in the request. It has not been verified.
+    authorized: True if the client's current certificate proves that it belongs to this cluster.
     token:      the one-time token, or b"".
     request:    the certificate signing request in DER format, or b"" if no certificate is wanted.
-    stage:      a value of `Stage`, or 0 to enroll in one step. With 0 and no request, only the clock is queried.
+    stage:      a value of `Stage`, or 0 to enroll in one step. If it is 0 and `request` is empty, the client is only
+                asking for the arbiter's time.
     former:     for a cluster restored from a backup, the original cluster's certificate (PEM); otherwise b"".
     """
 
@@ -74,10 +76,12 @@ class Enroll:
 
 @dataclass(frozen=True, slots=True)
 class EnrollReply:
-    """The answer to a request for a certificate: both certificates in PEM format, or the reason for the refusal.
+    """The arbiter's reply to a certificate request.
 
-    date:  the Unix time of the arbiter's host in seconds.
-    stage: the stage of the request. Arbiters that do not support stages omit it.
+    It contains either the cluster's certificate and the CA certificate in PEM format, or the reason for a refusal.
+
+    date:  the current Unix time on the arbiter's host, in seconds.
+    stage: the enrollment stage from the request. Arbiters that do not support stages omit it.
     """
 
     date: float

@@ -22,7 +22,7 @@ def encode_ring(ring: RingId) -> bytes:
 
 
 def read_ring(reader: Reader) -> RingId:
-    """Read the 16 bytes of a ring id. Raises WireError."""
+    """Read a 16-byte ring id. Raises WireError if too few bytes remain."""
     return RingId(reader.u64(), reader.u32(), reader.u32())
 
 

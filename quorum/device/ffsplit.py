@@ -1,8 +1,11 @@
 """Implements corosync-qnetd's algorithm `ffsplit`: one half of an evenly split cluster gets the vote.
 
-A partition with more than half of the nodes always wins. Halves are compared by score, then by number of connected
-nodes, then by which one had the vote before, and finally by the tie breaker. Two partitions never have the vote at the
-same time: the losers are notified first, and the winners only after all losers have answered.
+A partition with more than half of the nodes always wins. Two halves are compared by their heuristics score, then by the
+number of connected nodes. If they are still equal, the half that had the vote before wins, or else the tie breaker
+decides.
+
+Two partitions never have the vote at the same time. The losing nodes are notified first, and the winning nodes get the
+vote only after all losing nodes have answered.
 """
 
 from __future__ import annotations
@@ -17,7 +20,10 @@ from transport.ids import NodeId
 
 
 class Phase(Enum):
-    """The progress of a decision. UNSTABLE means that the nodes' reports conflict, so newer ones must follow."""
+    """The current step of a voting decision.
+
+    UNSTABLE means that the nodes' reports conflict, so the arbiter is waiting for newer ones.
+    """
 
     IDLE = 0
     UNSTABLE = 1
@@ -59,7 +65,10 @@ class EvenSplit(VotingRule):
         self._run(member, now)
 
     def on_vote_received(self, member: Member, seq: int, now: float) -> None:
-        """Send the ACKs once all losers have confirmed their NACKs. Ignore answers to earlier decisions."""
+        """Handle a node's acknowledgement of a vote. Acknowledgements of earlier decisions are ignored.
+
+        Once all losing nodes have acknowledged their NACK, send ACK to the winning nodes.
+        """
         if seq != member.seq or self._owed.get(member.node) != _SENT.get(self._phase):
             return
         self._owed.pop(member.node, None)
@@ -91,14 +100,17 @@ class EvenSplit(VotingRule):
         self._phase = Phase.SENDING_ACKS if self._send(Vote.ACK, now) else Phase.IDLE
 
     def _send(self, vote: Vote, now: float) -> bool:
-        """Send this vote to all nodes that should get it. Return False if there are none."""
+        """Send `vote` (ACK or NACK) to the nodes that the last decision assigned it to. Return False if none."""
         nodes = [node for node, owed in self._owed.items() if owed == vote]
         for node in nodes:
             self.cluster.send_vote(self.cluster.members[node], vote, now)
         return bool(nodes)
 
     def _is_stable(self, members: list[Member]) -> bool:
-        """Return True if all nodes have the same configuration, and all members of a ring report the same ring."""
+        """Return True if the connected nodes' reports are consistent.
+
+        All nodes must have the same configuration, and all members of a ring must report the same ring.
+        """
         if len({frozenset(member.config) for member in members}) > 1:
             return False
         connected = {member.node: (member.ring, frozenset(member.members)) for member in members}

@@ -1,7 +1,7 @@
-"""Splits the stream between a node and an arbiter into frames.
+"""Splits the byte stream between a node and an arbiter into frames.
 
-A frame is a u16 kind, a u32 length and that many bytes. A frame that is too long, or of an unknown kind, is skipped
-without being buffered, so a connection never holds more than one valid frame and the last input.
+A frame consists of a u16 kind, a u32 length, and a body of that length. A frame that is too long or of an unknown kind
+is skipped without being buffered. A connection thus never buffers more than one valid frame plus the latest input.
 """
 
 from __future__ import annotations
@@ -16,9 +16,10 @@ _HEAD = struct.Struct("!HI")
 
 @dataclass(slots=True)
 class Frame:
-    """One message as it was received.
+    """One received message, not yet decoded.
 
-    length: the announced length. `body` is empty if the frame was skipped.
+    length: the body length given in the header.
+    body:   the message body; empty if the frame was skipped because it is too long or of an unknown kind.
     """
 
     kind: int
@@ -33,8 +34,8 @@ class Frame:
 class FrameSplitter:
     """Collects received bytes and returns complete frames.
 
-    known: the kinds that are returned with their body.
-    limit: the maximum size of a frame, including its header.
+    known: the message kinds to accept. Frames of other kinds are returned without their body.
+    limit: the maximum size of a frame in bytes, including its header.
     """
 
     __slots__ = ("_buffer", "_known", "_skip", "_skipped", "limit")

@@ -1,14 +1,14 @@
 """Tracks which nodes may still count the arbiter's vote (rule W6).
 
-A vote is given to a ring. All members of that ring may count it, even those without a connection to the arbiter.
+The vote is given to a ring. All members of that ring may count it, even those without a connection to the arbiter.
 
-A quorum that needs this vote lasts only while all members answer each other, plus at most 0.8 of the exclusion time
-T_excl (quorum/lease.py). No member installs a ring that omits another member before T_excl has passed
-(transport/totem/exclusion.py). So once a member reports a later ring, all members absent from that ring have stopped
-counting the vote.
+If a member reports a later ring, the nodes missing from that ring have stopped counting the vote. The reason is that a
+member waits for the exclusion time before it installs a ring without another member (transport/totem/exclusion.py). A
+quorum that depends on the vote ends sooner: within 80% of that time after any member stops answering (quorum/lease.py).
 
-Without such a report, the vote expires. A node stops counting it 1.5 heartbeats after sending the last message that the
-arbiter answered. `Member.hold` also includes the time that the other members need to learn of this.
+Without such a report, the arbiter waits for the vote to expire. A node counts the vote for 1.5 heartbeat intervals
+after sending the last message that the arbiter answered. `Member.hold` adds the time that the other members need to
+learn of the expiry.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class GrantedVote:
     """The arbiter's last vote, and the nodes that may still count it.
 
     ring, members: the ring that got the vote, and its members.
-    unknown_until: the time until which an unknown ring may still count a vote from before the arbiter's restart.
+    unknown_until: the time by which all votes from before the arbiter's restart have expired.
     """
 
     __slots__ = ("_counting", "_ends", "_held", "members", "ring", "unknown_until")
@@ -44,14 +44,14 @@ class GrantedVote:
             self._held, self._ends = set(), {}
 
     def deliver(self, node: NodeId, until: float) -> None:
-        """Record that the vote was sent to `node`, where it expires at `until` unless it is renewed."""
+        """Record that the vote was sent to `node`. Unless it is renewed, the vote expires at the time `until`."""
         if node not in self._held:
             self._held.add(node)
             self._counting |= {node}  # it may have released an earlier vote for this ring
             self.extend(node, until)
 
     def extend(self, node: NodeId, until: float) -> None:
-        """Extend the vote at `node` to the time `until`, because the arbiter is answering one of its messages."""
+        """Renew the vote held by `node` up to the time `until`. Call this when answering a message from the node."""
         if node in self._held and node in self._counting:
             self._ends[node] = max(until, self._ends.get(node, -inf))
 
@@ -67,22 +67,25 @@ class GrantedVote:
         return True
 
     def release(self, node: NodeId, until: float) -> None:
-        """Record that `node` no longer counts the vote, even if another member shares it."""
+        """Record that `node` has stopped counting the vote, including any vote received through another member."""
         self.revoke(node, until)
         self._counting -= {node}
 
     def on_ring(self, seq: int, members: Collection[NodeId], installed: Collection[NodeId]) -> None:
-        """Handle a reported ring, which may prove that some nodes have stopped counting the vote.
+        """Update which nodes may still count the vote, based on a ring that a node has reported.
 
-        installed: the members that have certainly installed the ring.
+        A ring that is newer than the one with the vote may prove that some nodes have stopped counting it.
+
+        installed: the members that are known to have installed the reported ring.
         """
         if seq > self.ring.seq and not self.members.isdisjoint(installed):
             self._counting &= frozenset(members) - frozenset(installed)
 
     def blocked_until(self, ring: RingId, members: Collection[NodeId], now: float) -> float | None:
-        """Return the time until which another ring may still count the vote, or None if `ring` can have it now.
+        """Return the time at which the previous vote expires, or None if `ring` can be given the vote now.
 
-        If the vote went to a later ring, the report of `ring` is outdated, so even its own members can block it.
+        Normally, a ring need not wait if it contains all nodes that still count the previous vote. This exception does
+        not apply if `ring` is older than the ring that got that vote.
         """
         if not self._counting or (self._counting <= frozenset(members) and ring.seq >= self.ring.seq):
             return None

@@ -1,12 +1,12 @@
-"""Measures the round trip to the arbiter, and decides how long a vote stays valid.
+"""Measures the round-trip time to the arbiter, and decides how long a vote stays valid.
 
-The arbiter may give its vote to other nodes 1.5 heartbeats after the last message from this node. This node therefore
-counts a vote only until 1.5 heartbeats after it *sent* the newest message that was answered. This rule does not depend
-on network delay, only on the rates of the two clocks (`CLOCKS`).
+The arbiter may give its vote to other nodes 1.5 heartbeat intervals after this node's last message. This node therefore
+counts a vote for at most 1.5 intervals after it *sent* the newest message that the arbiter has answered. This rule is
+independent of network delay. It assumes only that the two clocks run at nearly the same rate (`CLOCKS`).
 
-The heartbeat interval adapts to the measured round trip, so a distant arbiter gets a longer interval. This node applies
-a longer interval only after the arbiter has confirmed it, but a shorter one before requesting it. The median round trip
-is used, so a short pause of the arbiter has no effect.
+The heartbeat interval adapts to the round-trip time, so a distant arbiter gets a longer interval. A longer interval
+takes effect only once the arbiter has confirmed it. A shorter one takes effect immediately, before the request is sent.
+The median round-trip time is used, so a short pause of the arbiter has no effect.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ REPLIES = {
 
 
 def interval_for(round_trip: float) -> float:
-    """Return the heartbeat interval for a round trip: a power of two, so that it seldom changes."""
+    """Return the heartbeat interval for a round-trip time, both in seconds.
+
+    Each possible interval is twice the previous one, up to LONGEST, so that the result seldom changes.
+    """
     interval = SHORTEST
     while interval < ROUND_TRIPS * round_trip and interval < LONGEST:
         interval = min(2 * interval, LONGEST)
@@ -84,7 +87,7 @@ class Heartbeat:
             self._waiting.append((REPLIES[kind], seq, now))
 
     def on_reply(self, kind: MessageKind, seq: int | None, now: float) -> None:
-        """Record a reply. It also proves that the arbiter has received all earlier messages."""
+        """Record a reply from the arbiter, which proves that it has also received all earlier messages."""
         position = next((i for i, waiting in enumerate(self._waiting) if waiting[:2] == (kind, seq)), None)
         if position is None:
             return
@@ -97,7 +100,7 @@ class Heartbeat:
             self._measured_at = now
 
     def next_interval(self) -> float:
-        """Return the interval to request from the arbiter now, or 0.0 if the present one fits."""
+        """Return the heartbeat interval to request from the arbiter, or 0.0 if no request is needed."""
         wanted = interval_for(self.round_trip)
         if self._requested or wanted == self.interval:
             return 0.0
@@ -110,6 +113,6 @@ class Heartbeat:
         return wanted
 
     def on_confirmed(self, interval: float) -> None:
-        """Handle the arbiter's confirmation of an interval."""
+        """Apply a longer heartbeat interval once the arbiter has confirmed it."""
         if self._requested and interval >= self._requested:
             self.interval, self._requested = self._requested, 0.0

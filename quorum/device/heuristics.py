@@ -8,11 +8,11 @@ from quorum.device.options import HeuristicsOptions
 
 
 class Heuristics:
-    """The schedule and result of one node's heuristics.
+    """The schedule and result of one node's heuristics (health check commands).
 
     passed:  the result of the last run; None if there is none, or if the heuristics are off.
-    pending: a run for a new ring has not finished. The ring is reported to the arbiter only once the result is known.
-    due_at:  the time of the next regular run.
+    pending: True while the run for a new ring is in progress. The ring is not reported to the arbiter until it ends.
+    due_at:  the time of the next periodic run.
     """
 
     def __init__(self, options: HeuristicsOptions) -> None:
@@ -22,7 +22,7 @@ class Heuristics:
         self.due_at = math.inf
 
     def start(self, regular: bool) -> float:
-        """Start a run, and return its timeout in seconds; 0.0 if there is nothing to run."""
+        """Record the start of a heuristics run. Return its timeout in seconds, or 0.0 if there is nothing to run."""
         self.due_at = math.inf
         if self._options.mode == "off" or not self._options.commands:
             return 0.0

@@ -1,7 +1,8 @@
 """Implements corosync-qnetd's algorithm `lms` (last man standing): one partition gets the vote, however small it is.
 
-A partition is a set of connected nodes that have reported the same ring. The partition with the best score wins, then
-the one with the most nodes, then the one with the preferred node. If reports conflict, the decision is retried later.
+A partition is a set of connected nodes that have reported the same ring. Partitions are compared by their heuristics
+score, then by their number of nodes, and finally by the tie breaker. If the nodes' reports conflict, the decision is
+retried later.
 """
 
 from __future__ import annotations
@@ -18,7 +19,10 @@ RETRIES = 4
 
 
 class LastPartStanding(VotingRule):
-    """The voting rule for `lms`. It decides for a node when the node reports its ring or quorum, or asks for a vote."""
+    """The voting rule for the algorithm `lms` (last man standing).
+
+    It decides a node's vote whenever that node reports its ring, reports its quorum state, or asks for a vote.
+    """
 
     __slots__ = ("_results", "_retry_at")
 
@@ -28,7 +32,10 @@ class LastPartStanding(VotingRule):
         self._retry_at: dict[NodeId, float] = {}
 
     def on_membership(self, member: Member, report: RingReport, now: float) -> Vote | None:
-        """Decide, then store the report. As in corosync-qnetd, the decision uses only the new report's ring id."""
+        """Decide the node's vote, then store its report.
+
+        As in corosync-qnetd, the decision uses the ring id from the new report, but none of its other fields.
+        """
         vote = self._decide(member, report.ring, now)
         member.store(report)
         return vote
@@ -69,7 +76,10 @@ class LastPartStanding(VotingRule):
         return vote
 
     def _is_contradicted(self, member: Member, ring: RingId) -> bool:
-        """Return True if another node shares a membership list with `member` but has reported a different ring."""
+        """Return True if another node's report conflicts with the report that `member` is in `ring`.
+
+        Two reports conflict if they name different rings, although one of the two nodes lists the other as a member.
+        """
         return any(
             each.ring != ring and (each.node in member.members or member.node in each.members)
             for each in self.cluster.members.values()
@@ -81,7 +91,7 @@ class LastPartStanding(VotingRule):
         return any(vote == Vote.ACK and members[node].ring != ring for node, vote in self._results.items())
 
     def _wins(self, member: Member, ring: RingId, parts: set[RingId]) -> bool:
-        """Return True if this ring has the best score, or else the most nodes, or else the preferred node."""
+        """Return True if `ring` wins. Partitions are compared by score, then by size, then by the tie breaker."""
         nodes = {
             part: tuple(each.node for each in self.cluster.members.values() if each.ring == part) for part in parts
         }
@@ -94,7 +104,10 @@ class LastPartStanding(VotingRule):
         return member.node == preferred or self._ring_of(preferred) == ring
 
     def _ring_of(self, node: NodeId) -> RingId | None:
-        """Return the ring of `node`, or None. If it is not connected, use the report of a node that lists it."""
+        """Return the ring of `node`, or None if it is unknown.
+
+        If `node` is not connected, return the ring of a connected node that lists it as a member.
+        """
         members = self.cluster.members
         if node in members:
             return members[node].ring

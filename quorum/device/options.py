@@ -9,13 +9,13 @@ from quorum.device.types import DEFAULT_PORT, Algorithm, TieBreaker
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeuristicsOptions:
-    """Commands that judge whether this node can do its work. Times are in seconds.
+    """The settings for the heuristics: commands that check this node's health. Times are in seconds.
 
-    mode:         "off", "sync" (only on membership changes) or "on" (also regularly).
-    timeout:      the maximum duration of a regular run.
+    mode:         "off", "sync" (run only on membership changes) or "on" (also run periodically).
+    timeout:      the maximum duration of a periodic run.
     sync_timeout: the maximum duration of a run during a membership change.
-    interval:     the time between two regular runs.
-    commands:     name -> command line. All of them must exit with 0 in time.
+    interval:     the time between two periodic runs.
+    commands:     (name, command line) pairs. A run passes if all commands exit with status 0 before the timeout.
     """
 
     mode: str = "off"
@@ -27,12 +27,12 @@ class HeuristicsOptions:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeviceOptions:
-    """The arbiter to connect to, and the rules by which it votes.
+    """The quorum device settings: the arbiter's address, and the rules by which it votes.
 
-    host:                  host name or IP address.
-    connect_timeout:       seconds for each step of a connection attempt: TCP, greeting, TLS, introduction.
+    host:                  the arbiter's host name or IP address.
+    connect_timeout:       the timeout in seconds for each step of a connection attempt: TCP, PREINIT, TLS and INIT.
     ip_version:            4, 6, or 0 for both.
-    keep_active_partition: in a tie, the part that had the vote keeps it.
+    keep_active_partition: if True, the partition that already has the vote keeps it in a tie.
     """
 
     host: str

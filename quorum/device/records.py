@@ -1,7 +1,16 @@
 """Defines the arbiter's record of a cluster, and tracks the file that contains it.
 
-    u8 version (1), 16 origin, u32 era, 16 ring, u16 n, n x u16 holder, u32 hold (ms),
-    u64 configuration version, u16 n, n x u32 node, checksum (transport/checksum.py)
+The file consists of these fields:
+
+    u8          the format version (1)
+    16 bytes    the origin, which identifies the store's history
+    u32         the store's era
+    16 bytes    the ring id
+    u16, n*u16  the number of nodes that have the newest writes, and their ids
+    u32         the hold time of a vote, in milliseconds
+    u64         the configuration version
+    u16, n*u32  the number of configured nodes, and their ids
+    checksum    see transport/checksum.py
 
 Later versions may append fields before the checksum.
 """
@@ -25,11 +34,11 @@ SAVE_AGAIN = 1.0
 
 @dataclass(frozen=True, slots=True)
 class ClusterRecord:
-    """The facts about a cluster that survive a restart of the arbiter.
+    """The data that the arbiter stores on disk about a cluster.
 
-    origin:         the first epoch of the cluster's data. The record applies only to data with this origin.
-    hold:           no node counts a vote for more than this many seconds after its last message.
-    config_version: the version of the newest configuration that a node with the vote has reported.
+    origin:         the first epoch in the history of the cluster's store. The record applies only to that history.
+    hold:           the longest time for which any node counts a vote after its last message, in seconds.
+    config_version: the version of the newest configuration reported by a node that had the vote.
     nodes:          the nodes in that configuration.
     """
 
@@ -52,7 +61,7 @@ class ClusterRecord:
 
     @classmethod
     def decode(cls, data: bytes) -> ClusterRecord:
-        """Read a record file. Raises WireError."""
+        """Decode the content of a record file. Raises WireError if it is damaged or has an unsupported version."""
         reader = Reader(strip_checksum(data))
         version = reader.u8()
         if version != VERSION:
@@ -97,7 +106,7 @@ class RecordFile:
         return False if self.retry_at is not None or self._is_retrying else self._disk.works
 
     def witness(self, origin: RingId) -> WitnessRecord | None:
-        """Return the stored record for the data with this origin, or None."""
+        """Return the stored record if it belongs to the store history identified by `origin`, otherwise None."""
         return self.stored.witness if self.stored is not None and self.stored.origin == origin else None
 
     def save(self, record: ClusterRecord, now: float) -> None:

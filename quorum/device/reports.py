@@ -1,7 +1,7 @@
-"""Builds the lists that a node sends to its arbiter: the configured nodes, the ring's members, and the quorum list.
+"""Builds the node lists that a node sends to its arbiter: the configuration, the membership and the quorum state.
 
-The node sets its current data in any order. `next_message` returns what the arbiter has not yet received on this
-connection. The configuration is sent first, because corosync-qnetd needs it before everything else.
+The caller may update these in any order. `next_message` returns whatever has not yet been sent on the current
+connection. The configuration is sent first, because corosync-qnetd requires that order.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ from transport.witness import RecoveryClaim, Stores
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """The current ring. stores: the state of its members' stores; None until it is known."""
+    """The current ring and its members.
+
+    stores: the state of the members' stores; None until it is known.
+    """
 
     ring: RingId = NO_RING
     members: tuple[NodeId, ...] = ()
@@ -48,7 +51,7 @@ class _Sent:
 
 
 class Reports:
-    """Tracks the node's data, and which of it has been sent to the arbiter."""
+    """Tracks this node's configuration, membership and quorum state, and what the arbiter has received of them."""
 
     def __init__(self, heuristics: Heuristics) -> None:
         self.heuristics = heuristics
@@ -75,18 +78,19 @@ class Reports:
         return confirmation is not None
 
     def start_connection(self, witness: bool) -> None:
-        """Start a new connection, on which all data must be sent again."""
+        """Mark all reports as unsent, because a new connection to the arbiter has started."""
         self._sent = _Sent(witness)
 
     @property
     def sent_ring(self) -> RingId:
-        """The ring in the last list of members on this connection. Votes are for this ring."""
+        """The ring that was last reported on this connection. The arbiter's votes apply to this ring."""
         return self._sent.membership.ring if self._sent.membership is not None else NO_RING
 
     def next_message(self, has_lease: bool) -> Message | None:
-        """Return the next message that is due, without its sequence number, or None.
+        """Return the next message to send to the arbiter, or None. The caller assigns its sequence number.
 
-        has_lease: True if no member can have left the ring unnoticed. If False, no member list is sent to a witness.
+        has_lease: True if this node is certain that all members are still in the ring. If False, the member list is
+                   withheld from an arbiter that has the witness extension.
         """
         sent, config, verdict, passed = self._sent, self._config, self._verdict, self.heuristics.passed
         if config is None:
@@ -111,7 +115,7 @@ class Reports:
         return None
 
     def _known_membership(self) -> Membership:
-        """Return the current ring to report. The members' stores are included only for a witness."""
+        """Return the membership to report. It includes the store states only if the arbiter is a witness."""
         return self.membership if self._sent.witness else replace(self.membership, stores=None)
 
     def _membership_is_due(self) -> bool:

@@ -11,8 +11,8 @@ from transport.ids import NodeId
 class VotingRule:
     """Decides which nodes of one cluster get the arbiter's vote.
 
-    Each event comes from a member of the cluster. Its handler returns the vote for the reply, or an error. The default
-    handlers leave all votes unchanged.
+    The `on_*` methods handle events from the cluster's nodes. If the node expects a reply, the method returns the vote
+    to put in that reply, or an error code. The default implementations leave all votes unchanged.
     """
 
     __slots__ = ("cluster",)
@@ -28,7 +28,10 @@ class VotingRule:
         """Handle a possible change of the node's heartbeat interval or another option."""
 
     def on_config(self, member: Member, initial: bool, now: float) -> Vote:
-        """Handle a new `member.config`. `initial` is True for the first configuration on this connection."""
+        """Handle a node's report of its configuration, which is already stored in `member.config`.
+
+        initial: True for the first such report on this connection.
+        """
         return Vote.NO_CHANGE
 
     def on_membership(self, member: Member, report: RingReport, now: float) -> Vote | None:
@@ -36,7 +39,7 @@ class VotingRule:
         raise NotImplementedError
 
     def on_quorum_list(self, member: Member, now: float) -> Vote:
-        """Handle the node's report of which nodes votequorum counts."""
+        """Handle a node's report of its quorum state, which lists the nodes that votequorum counts."""
         return Vote.NO_CHANGE
 
     def on_heuristics(self, member: Member, now: float) -> Vote:
@@ -50,7 +53,10 @@ class VotingRule:
         """Handle the node's confirmation that it has received the VOTE_INFO with number `seq`."""
 
     def on_message(self, member: Member, now: float) -> None:
-        """Note that the node has sent a message, which will be answered. This runs before the specific handler."""
+        """Handle the arrival of any message from the node. This runs before the handler for the message's kind.
+
+        The arbiter will answer the message.
+        """
 
     def on_release(self, member: Member, now: float) -> None:
         """Handle the node's notice that it no longer counts the arbiter's vote."""
@@ -62,7 +68,7 @@ class VotingRule:
         return None
 
     def handle_timeout(self, now: float) -> None:
-        """Do the work that is due at the time returned by `next_timeout`."""
+        """Handle the voting rule's timers that have expired (see `next_timeout`)."""
 
 
 class VoteForAll(VotingRule):
@@ -79,7 +85,7 @@ class VoteForAll(VotingRule):
 
 
 def refuse_without_sender(member: Member, kind: ListType, nodes: tuple[NodeId, ...]) -> ErrorCode:
-    """Return an error if the node is missing in its own configuration or ring."""
+    """Return an error code if a node's configuration or membership list omits the node itself, otherwise NO_ERROR."""
     if member.node in nodes or kind == ListType.QUORUM:
         return ErrorCode.NO_ERROR
     return ErrorCode.INVALID_MEMBERSHIP_LIST if kind == ListType.MEMBERSHIP else ErrorCode.INVALID_CONFIG_LIST

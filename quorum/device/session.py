@@ -1,9 +1,9 @@
-"""Handles the messages of one connection: the order of the steps, the checks, and the replies.
+"""Handles one client connection on the arbiter: checks the order and content of messages, and sends the replies.
 
-    PREINIT, STARTTLS, (TLS), INIT, then any other message
+The client must send PREINIT and STARTTLS, complete the TLS handshake, and send INIT before any other message.
 
-A message that is refused gets an error, and the connection stays open, as with corosync-qnetd. TLS and a certificate of
-the cluster are always required.
+If a message is refused, the arbiter replies with an error and keeps the connection open, as corosync-qnetd does. TLS
+and a certificate issued to the cluster are always required.
 """
 
 from __future__ import annotations
@@ -118,7 +118,10 @@ class ClientSession:
         return self._received_at + (SILENT_HEARTBEATS * self.member.heartbeat if self.member else INIT_TIMEOUT)
 
     def next_timeout(self) -> float:
-        """Return the earliest deadline of the connection, and of the cluster that it has joined or just left."""
+        """Return the earliest deadline of this connection or of its cluster's voting rule.
+
+        The voting rule is included even if the node has just disconnected.
+        """
         decision = self._rule.next_timeout() if self._rule else None
         return self.silent_at if decision is None else min(self.silent_at, decision)
 
@@ -134,7 +137,7 @@ class ClientSession:
         self._certified, self.alias, self._starts_tls, self._received_at = certified, alias, False, now
 
     def close(self, reason: str, now: float) -> None:
-        """Close the connection. The node leaves its cluster."""
+        """Close the connection, and remove the node from its cluster's connected nodes."""
         if self.is_open:
             self._events.append(Close(self.client, reason))
             self.on_disconnected(now)
@@ -288,7 +291,7 @@ class ClientSession:
     # --- requests of a node ------------------------------------------------------------------------------------------
 
     def _on_request(self, message: Message, frame: Frame, member: Member, rule: VotingRule, now: float) -> ErrorCode:
-        """Process a complete message of a node that has passed all checks."""
+        """Process a request from a connected node. The message has already passed all checks."""
         kind, seq = message.kind, message.seq or 0
         if kind == MessageKind.ECHO_REQUEST:
             if message.release:
@@ -371,7 +374,7 @@ class ClientSession:
         self._send(Message(MessageKind.SERVER_ERROR, seq=seq, error=error))
 
     def _complain(self, text: str) -> None:
-        """Log the first error of this connection."""
+        """Log `text` as a warning, unless one has already been logged for this connection."""
         if not self._reported:
             self._reported = True
             self._log.warning(f"arbiter: {text}", address=self.address)
@@ -380,7 +383,7 @@ class ClientSession:
 def _check_init(message: Message) -> ErrorCode:
     """Return the error that corosync-qnetd would send for this INIT message, or NO_ERROR.
 
-    The error of a later check may replace that of an earlier one.
+    If several checks fail, a later error may override an earlier one.
     """
     error = ErrorCode.NO_ERROR if message.node is not None and message.ring is not None else ErrorCode.OPTION_MISSING
     if error == ErrorCode.NO_ERROR and message.heartbeat_ms is None:

@@ -24,14 +24,15 @@ EXPLANATIONS: dict[Reason, str] = {
 
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
-    """A node that is connected to the arbiter.
+    """The status of a node that is connected to the arbiter.
 
-    members, configured: the nodes of its ring and of its configuration; empty until it has reported them.
-    vote:                the last vote sent to the node, ACK or NACK.
-    reason:              the reason for the vote; None for nodes that run corosync.
-    since:               when the vote last changed, or else when the node connected.
-    heartbeat:           the heartbeat interval in seconds.
-    heuristics:          whether the node's health checks passed; None if it runs none.
+    members:    the members of the node's ring; empty until the node has reported them.
+    configured: the nodes in its configuration; empty until the node has reported them.
+    vote:       the last vote sent to the node, ACK or NACK.
+    reason:     the reason for the vote; None for nodes that run corosync.
+    since:      when the vote last changed, or when the node connected if it has had no vote.
+    heartbeat:  the heartbeat interval in seconds.
+    heuristics: whether the node's health checks passed; None if it runs none.
     """
 
     node: NodeId
@@ -49,16 +50,16 @@ class MemberStatus:
 
 @dataclass(frozen=True, slots=True)
 class ClusterStatus:
-    """A cluster with connected nodes, or with a record.
+    """The status of a cluster that has connected nodes or a record on the arbiter.
 
-    witness:         its nodes support the witness extension.
-    algorithm:       None while no node is connected.
-    keep_active_partition: all nodes have the option enabled.
-    voted:           the ring that got the last vote of a witness, or None.
-    record:          the record on disk, or None.
-    disk_error:      the reason why the last write of the record failed, or "".
-    waiting_for:     the reason why a vote is delayed, or None.
-    waiting_until:   the latest time at which the arbiter decides; None if it waits for an event.
+    witness:               True if the cluster's nodes support the witness extension.
+    algorithm:             the voting algorithm; None while no node is connected.
+    keep_active_partition: True if all connected nodes have enabled this option.
+    voted:                 with the witness extension, the ring that last got the vote; otherwise None.
+    record:                the record on disk, or None.
+    disk_error:            the reason why the last write of the record failed, or "".
+    waiting_for:           the reason why a vote is delayed, or None.
+    waiting_until:         the time by which the arbiter will decide; None if it is waiting for an event.
     """
 
     name: str

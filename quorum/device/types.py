@@ -60,10 +60,10 @@ class TieBreaker:
 
 @dataclass(frozen=True, slots=True)
 class WitnessOffer:
-    """The announcement that the sender supports the witness extension.
+    """An announcement that the sender supports the witness extension.
 
-    hold: set by nodes only: the seconds for which the node may count a vote after the arbiter last received a message
-          from it.
+    hold: the number of seconds for which a node may still count the vote after its last message to the arbiter. The
+          arbiter leaves this at 0 in its own announcement.
     """
 
     version: int = 1
@@ -71,7 +71,7 @@ class WitnessOffer:
 
 
 class Stage(IntEnum):
-    """The steps of a staged enrollment. Only the last step changes the arbiter permanently."""
+    """The steps of enrolling a cluster with an arbiter. Only the last step makes a permanent change on the arbiter."""
 
     CHECK = 1
     """Check that the token could enroll the cluster or, without a token, that the connection's key is enrolled."""

@@ -1,7 +1,7 @@
 """Encodes the messages between nodes and arbiters: the protocol of corosync-qnetd, and the witness extension.
 
-A message consists of type-length-value fields in any order (docs/internals/arbiter-protocol.md). Receivers skip unknown
-fields, so real corosync peers ignore the extension, whose numbers begin at 0x7701.
+A message consists of type-length-value fields in any order (docs/internals/arbiter-protocol.md). The extension's type
+numbers begin at 0x7701. Receivers skip unknown fields, so corosync's own programs ignore the extension.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class ErrorCode(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ListedNode:
-    """An entry of a node list. Only quorum lists contain the state."""
+    """An entry in a node list that is sent to the arbiter. `state` is set only in lists of type QUORUM."""
 
     node: NodeId
     state: NodeState = NodeState.NOT_SET
@@ -122,10 +122,10 @@ class ListedNode:
 
 @dataclass(slots=True)
 class Message:
-    """A message of any kind. A field is None if it is absent; `FIELDS_OF` lists the fields of each kind.
+    """A message between a node and an arbiter. Absent fields are None; `FIELDS_OF` lists the fields of each kind.
 
-    algorithm:  a number, because the arbiter answers an unknown algorithm with an error of its own.
-    heuristics: True if the checks passed, False if they failed, None if there are none.
+    algorithm:  a plain integer rather than an enum, so that an unknown value can be answered with a specific error.
+    heuristics: True if the node's health checks passed, False if they failed, None if it has none.
     """
 
     kind: MessageKind
@@ -165,7 +165,10 @@ class Message:
     stage: int | None = None
 
     def read(self, body: bytes) -> None:
-        """Read the fields from a frame's body. Raises WireError, leaving the fields before the invalid one set."""
+        """Set the fields from a frame's body.
+
+        Raises WireError at the first invalid field. The fields read before it stay set.
+        """
         if not body:
             raise WireError("message without fields")
         nodes: list[ListedNode] = []
@@ -182,7 +185,7 @@ class Message:
         self.nodes = tuple(nodes)
 
     def missing(self) -> str | None:
-        """Return the name of a field that the receiver requires and that is absent, or None."""
+        """Return the name of the first required field that the message lacks, or None."""
         required = _REQUIRED.get(self.kind, ())
         if self.kind == MessageKind.NODE_LIST and self.list_type is not None:
             required += _REQUIRED_IN_LIST[self.list_type]
@@ -208,7 +211,10 @@ def encode(message: Message) -> bytes:
 
 
 def decode(frame: Frame) -> Message:
-    """Decode a frame. Raises WireError if it was skipped, contains an invalid field, or lacks a required one."""
+    """Decode a frame into a message.
+
+    Raises WireError if the frame is too long or of an unknown kind, or if a field is invalid or missing.
+    """
     if frame.skipped or frame.kind not in KINDS:
         raise WireError(f"unknown or too long message: kind {frame.kind}, {frame.length} bytes")
     message = Message(MessageKind(frame.kind))

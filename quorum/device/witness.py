@@ -3,16 +3,16 @@
 Whenever nodes may write without a majority of the store's votes, the arbiter records which nodes have the newest
 writes (the *holders*). If a partition without these nodes got the vote, its store could lose acknowledged writes.
 
-Only *good* stores count, that is, complete and intact ones.
+Only *good* stores count, that is, complete and intact ones. Their share of the store's votes determines the result:
 
-W2  Good stores have more than half of the store's votes: vote.
-W3  Good stores have less than half: no vote.
-W4  Exactly half: vote only if a member is *able*, that is, certain to have all acknowledged writes. Such a member is a
-    holder in the record, or has proven an epoch that is not older than the record. The new record names the able
-    members. It must be on disk before the vote is sent.
+W2  More than half: the ring gets the vote.
+W3  Less than half: the ring does not get the vote.
+W4  Exactly half: the ring gets the vote only if one of its members is *able*, that is, certain to have all acknowledged
+    writes. Such a member is a recorded holder, or has an epoch on disk that is at least as new as the record. The new
+    record lists the able members, and must be on disk before the vote is sent.
 
-The record is never moved back to an older ring. A report of such a ring was delayed, or comes from a node that does not
-yet know that the others have left the ring. Rings without a common node cannot be compared.
+The record is never replaced by one for an older ring. A report of an older ring either was delayed, or comes from a
+node that has not yet noticed that the others have left. Two rings that share no node cannot be compared by age.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from transport.witness import Reason, RecoveryClaim, Stores, StoreStanding, Witn
 
 
 class Judgment(NamedTuple):
-    """The decision on whether a ring gets the vote.
+    """The decision on whether a ring gets the arbiter's vote.
 
-    record: must be on disk before the vote is sent. It is unchanged if the ring gets no vote.
+    record: the record that must be on disk before the vote is sent. If the vote is refused, this is the old record.
     """
 
     vote: bool
@@ -34,7 +34,10 @@ class Judgment(NamedTuple):
 
 
 def judge(record: WitnessRecord | None, stores: Stores) -> Judgment:
-    """Decide whether the ring of `stores` may have the vote. `record` is None if the arbiter has none for this data."""
+    """Decide whether the ring described by `stores` may have the arbiter's vote.
+
+    record: the arbiter's record for this store's history, or None if it has none.
+    """
     good = [each for each in stores.nodes if each.good and each.votes]
     votes = sum(each.votes for each in good)
     if not good or 2 * votes < stores.total:
@@ -61,8 +64,8 @@ def confirm(record: WitnessRecord | None, recovery: RecoveryClaim) -> WitnessRec
 def _after_majority(record: WitnessRecord | None, era: int, stores: Stores) -> WitnessRecord:
     """Return the record to store after voting for a ring that has a majority of the store's votes.
 
-    The record changes only if there is none yet, or if its era differs from `era`. The eras differ if a recorded
-    recovery was never carried out, or if a recovery took place without the arbiter.
+    Each forced recovery starts a new era of the store. An existing record is replaced only if its era differs from
+    `era`. The two differ if a recorded recovery was never carried out, or if a recovery took place without the arbiter.
     """
     if record is not None and era > record.era:
         return WitnessRecord(era, max(each.ring for each in stores.nodes if each.good and each.era == era))
@@ -72,13 +75,13 @@ def _after_majority(record: WitnessRecord | None, era: int, stores: Stores) -> W
 
 
 def _may_be_older(stores: Stores, record: WitnessRecord) -> bool:
-    """Return True if these members may have been together before the record's ring formed."""
+    """Return True if the ring described by `stores` may be older than the ring in `record`."""
     common = not record.holders or any(each.node in record.holders for each in stores.nodes)
     return common and stores.ring < record.ring
 
 
 def _is_able(store: StoreStanding, record: WitnessRecord) -> bool:
-    """Return True if the member surely has all writes that were acknowledged since the record."""
+    """Return True if the member is certain to have every write acknowledged since `record` was stored."""
     if store.node in record.holders and store.era >= record.era:
         return True
     return (store.era, store.ring) >= (record.era, record.ring)

@@ -1,10 +1,12 @@
-"""Implements the voting rule for nodes that support the witness extension, regardless of their algorithm.
+"""Implements the voting rule for nodes that support the witness extension, regardless of their configured algorithm.
 
-A ring gets the vote if its members' stores allow it (quorum/device/witness.py) and no other node counts an older vote
-(quorum/device/grants.py). If the ring has only half of the store's votes, the arbiter first writes its record to disk.
-If both halves qualify, the best score wins, then the most connected nodes, the previous winner, and the tie breaker.
+A ring gets the vote if its members' stores qualify (quorum/device/witness.py) and no node outside it still counts an
+older vote (quorum/device/grants.py). If the ring has only half of the store's votes, the arbiter first writes its
+record to disk. If both halves qualify, they are compared by heuristics score, then by the number of connected nodes. If
+they are still equal, the previous winner is preferred, or else the tie breaker decides.
 
-The algorithm determines only how many votes the nodes count for the device. The arbiter votes even if that number is 0.
+The configured algorithm determines only how many votes the quorum device is worth. The arbiter casts its vote even if
+that number is 0.
 """
 
 from __future__ import annotations
@@ -28,7 +30,10 @@ from transport.witness import Reason, Stores, WitnessAnswer, WitnessRecord
 
 @dataclass(slots=True)
 class Part:
-    """A partition of the cluster: a ring whose stores have been reported. `members` are its connected nodes."""
+    """A partition of the cluster: a ring that has reported the state of its members' stores.
+
+    members: the ring's nodes that are connected to the arbiter.
+    """
 
     stores: Stores
     members: list[Member]
@@ -40,15 +45,14 @@ class Part:
 
     @property
     def is_majority(self) -> bool:
-        """True if this ring may have the vote and its good stores have more than half of the store's votes."""
+        """True if this ring qualifies for the arbiter's vote, and its intact stores hold a majority of all votes."""
         votes = sum(each.votes for each in self.stores.nodes if each.good)
         return self.judgment.vote and 2 * votes > self.stores.total
 
     def is_reported_by_majority(self) -> bool:
-        """Return True if members with more than half of the store's votes have each reported this ring themselves.
+        """Return True if the members that have reported this ring hold a majority of the store's votes.
 
-        One member's report is not enough, because that member may have been paused while the others kept writing
-        without it.
+        One member's report is not enough. That member may have been paused while the others kept writing without it.
         """
         reporting = {member.node for member in self.members}
         return (
@@ -59,7 +63,7 @@ class Part:
 
 @dataclass(slots=True)
 class Recovery:
-    """An operator's recovery whose record is not on disk yet. The node gets its reply once the write has finished."""
+    """An operator's recovery request that is not on disk yet. The requesting node gets its reply after the write."""
 
     member: Member
     seq: int
@@ -162,7 +166,7 @@ class WitnessedVotes(VotingRule):
         self._decide(now)
 
     def report_disk(self, now: float) -> None:
-        """Send the record and the state of the disk to the members that have not received them yet."""
+        """Send the arbiter's record and disk status to each node for which either has changed."""
         if self.waiting_for is not None:  # the disk may be the reason
             self._decide(now)
         for member in self.cluster.members.values():
@@ -178,7 +182,10 @@ class WitnessedVotes(VotingRule):
         self.report_disk(now)
 
     def _warn_about_other_data(self, member: Member, stores: Stores, now: float) -> None:
-        """Log the likely reason if the nodes of one cluster have stores with different histories."""
+        """Log a warning if the nodes' stores have different histories.
+
+        The likely cause is that two clusters use the same name.
+        """
         known = {NO_RING, stores.origin}
         others = [
             each.node for each in self.cluster.members.values() if each.stores and each.stores.origin not in known
@@ -193,7 +200,10 @@ class WitnessedVotes(VotingRule):
     # --- an operator's recovery --------------------------------------------------------------------------------------
 
     def _start_recovery(self, member: Member, report: RingReport, now: float) -> bool:
-        """Write the record of a recovery. Return False if nothing has to be written, so the reply can be sent now."""
+        """Start writing the record for an operator's recovery request.
+
+        Return False if nothing has to be written, in which case the caller can reply at once.
+        """
         stores, recovery = member.stores, report.confirmation
         if stores is None or recovery is None:
             return False
@@ -212,9 +222,10 @@ class WitnessedVotes(VotingRule):
         return True
 
     def _continue_recovery(self, now: float) -> None:
-        """Reply to a pending recovery if its record is on disk or the write has failed. Otherwise, start the write.
+        """Continue a pending recovery request from an operator.
 
-        The recovery is dropped if its node has disconnected in the meantime.
+        Reply to the request if its record is on disk or the write has failed. Otherwise, start the write. The request
+        is dropped if the node that sent it has disconnected.
         """
         waiting = self._recovery
         if waiting is None or self.cluster.members.get(waiting.member.node) is not waiting.member:
@@ -242,9 +253,9 @@ class WitnessedVotes(VotingRule):
     # --- the decision ------------------------------------------------------------------------------------------------
 
     def _decide(self, now: float, replying: Member | None = None) -> None:
-        """Choose the ring that gets the vote, and send the votes that have changed.
+        """Choose the ring that gets the vote, and notify the nodes whose vote has changed.
 
-        replying: a member that gets its vote in the reply to its request instead.
+        replying: the node whose request is being handled. It gets its vote in the reply, not in a separate message.
         """
         self._log.now = now
         self.waiting_for = self.waiting_until = None
@@ -262,7 +273,7 @@ class WitnessedVotes(VotingRule):
             self._vote_for(chosen, parts, now, replying)
 
     def _vote_for(self, part: Part, parts: list[Part], now: float, replying: Member | None) -> None:
-        """Give the ring the vote, or wait until that is safe."""
+        """Give the arbiter's vote to the partition `part`, or postpone the vote until it is safe to give."""
         stores = part.stores
         has_vote = stores.ring == self._granted.ring
         if not has_vote and self._must_wait(part, parts, now):
@@ -286,7 +297,11 @@ class WitnessedVotes(VotingRule):
         self._answer(stores, part.members, Vote.ACK, Reason.VOTED, now, replying)
 
     def _must_wait(self, part: Part, parts: list[Part], now: float) -> bool:
-        """Return True if an older vote may still count, or if the other half may report soon and be the better one."""
+        """Return True if the vote for `part` must be delayed.
+
+        The vote is delayed while an older vote may still be valid. It is also delayed briefly if other connected nodes
+        have not reported their ring yet, because they may form a better partition.
+        """
         blocked = self._granted.blocked_until(part.stores.ring, part.nodes, now)
         if blocked is not None:
             self.waiting_for, self.waiting_until = Reason.WAITING, blocked
@@ -324,7 +339,10 @@ class WitnessedVotes(VotingRule):
         return [part for part in parts.values() if part.members]
 
     def _choose(self, parts: list[Part]) -> Part | None:
-        """Return the partition that should have the vote, or None. `parts` are those whose stores qualify."""
+        """Return the partition that should have the vote, or None.
+
+        parts: the partitions whose stores qualify for the vote.
+        """
         for part in parts:
             if part.stores.ring == self._granted.ring:
                 return part
@@ -352,7 +370,7 @@ class WitnessedVotes(VotingRule):
         return not self._config[1] or member.node in self._config[1]
 
     def _record(self, origin: RingId, witness: WitnessRecord) -> ClusterRecord:
-        """Return the record to store. `hold` is rounded up, so that it seldom changes."""
+        """Build the cluster record to write to disk. Its `hold` time is rounded up, so that it seldom changes."""
         stored = self.file.stored
         hold = stored.hold if stored is not None and stored.origin == origin else 1.0
         while hold < max((member.hold for member in self.cluster.members.values()), default=0.0):
@@ -360,7 +378,7 @@ class WitnessedVotes(VotingRule):
         return ClusterRecord(origin, witness, hold, *self._config)
 
     def _others_know_at(self, member: Member, now: float) -> float:
-        """Return when the other members know that the node's vote has ended."""
+        """Return the time by which the other members will know that `member` has lost the arbiter's vote."""
         alone = self._granted.members <= {member.node}
         return now if alone else now + member.hold - SILENT_HEARTBEATS * member.heartbeat
 
@@ -390,7 +408,7 @@ class WitnessedVotes(VotingRule):
             )
 
     def _explain_delay(self, part: Part, now: float) -> None:
-        """Store the reason for the delay in the answers to the partition's members that have no vote yet."""
+        """Update the explanation (`answer`) of each node in `part` that is waiting, with the reason for the delay."""
         wait = 0.0 if self.waiting_until is None else self.waiting_until - now
         answer = self._explain(self.waiting_for or Reason.WAITING, part.stores.origin, wait)
         for member in part.members:
@@ -398,19 +416,22 @@ class WitnessedVotes(VotingRule):
                 self._update_answer(member, answer, now)
 
     def _explain(self, reason: Reason, origin: RingId, wait: float = 0.0) -> WitnessAnswer:
-        """Return the answer for a node whose data has this origin."""
+        """Build the explanation that accompanies a vote. `origin` identifies the node's store history."""
         record, stored = self.file.witness(origin), self.file.stored
         recorded = NO_RING if stored is None else stored.origin
         return WitnessAnswer(reason, record or WitnessRecord(), wait, self.file.can_write, record is not None, recorded)
 
     def _update_answer(self, member: Member, answer: WitnessAnswer, now: float) -> None:
-        """Set a member's answer without a new vote. Send it if the record or the state of the disk has changed."""
+        """Replace the explanation of a member's vote, without changing the vote.
+
+        Send the new explanation if the arbiter's record or the state of its disk has changed.
+        """
         old, member.answer = member.answer, answer
         if old is not None and replace(old, reason=answer.reason, wait=answer.wait) != answer:
             self.cluster.send_vote(member, Vote.NO_CHANGE, now, answer)
 
 
 def _is_about(stores: Stores, member: Member) -> bool:
-    """Return True if the stores are those of the ring that the node has reported."""
+    """Return True if `stores` describes the ring that `member` has reported, and includes the member."""
     is_ring = stores.ring[:2] == member.ring[:2]
     return is_ring and any(each.node == member.node for each in stores.nodes)

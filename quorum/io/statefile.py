@@ -25,10 +25,10 @@ _OLD = re.compile(rb"(highest_expected=(\d{1,7}) newcomer=(\d{1,5})) ([0-9a-f]{8
 
 
 def load(path: Path, log: Log) -> SavedState:
-    """Return the last saved state, or the defaults if there is no file. Raises OSError.
+    """Return the saved quorum state, or the defaults if there is no state file. Raises OSError.
 
-    If the file is damaged, it is quarantined, and the returned state is marked as lost. Its `newcomer` is 0, so every
-    listed node is counted, which is safe. The electorate decides what to do without the highest expected votes.
+    A damaged file is quarantined, and the returned state is marked as lost. Its `newcomer` is then 0, so every node in
+    the nodelist is counted, which is safe. The electorate decides how to handle the unknown `highest_expected`.
     """
     data = read_if_present(path)
     if data is None:
@@ -41,7 +41,7 @@ def load(path: Path, log: Log) -> SavedState:
 
 
 def decode_file(data: bytes) -> SavedState:
-    """Decode a whole file, in the present or the old format. Raises WireError."""
+    """Decode a whole state file, in either the current or the old format. Raises WireError."""
     return _decode_old(data) or decode(strip_checksum(data))
 
 

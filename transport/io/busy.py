@@ -1,8 +1,8 @@
 """Keeps polling for a while after each packet instead of letting the event loop sleep.
 
 Waking a process takes longer than delivering a message, especially under a hypervisor. A host with a spare processor
-can avoid this delay. For `seconds` after each packet, the loop always has a callback to run, so it never sleeps. Other
-processes with the same real-time priority can still run in between.
+can avoid this delay. For a configured time after each packet, a callback keeps rescheduling itself, so the loop never
+sleeps. The callback yields the processor, so other processes with the same real-time priority can still run.
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ _Batch = TypeVar("_Batch")
 
 
 class BusyPoll(Generic[_Batch]):
-    """Wraps `receive` so that the loop keeps polling for `seconds` after each batch. `seconds` must be positive."""
+    """Wraps the `receive` callback so that the event loop busy-polls after each batch of datagrams.
+
+    seconds: how long to keep polling; must be positive.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, seconds: float, receive: Callable[[_Batch], None]) -> None:
         self._loop = loop

@@ -1,7 +1,7 @@
-"""Drives one core: passes it all input, then sends its output, reports its events and sets its timer.
+"""Runs a core on an event loop: passes it input, sends its output, reports its events and sets its timer.
 
-Output is sent before events are reported, because a token must not wait for event handlers. A core can
-reverse this order with `events_first`.
+Output is sent before events are reported, so that event handlers do not delay the token. A core can reverse this order
+with `events_first`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Core(Protocol[_Event]):
 
     @property
     def events_first(self) -> bool:
-        """True if the waiting events are more urgent than the waiting datagrams."""
+        """True if the pending events must be reported before the pending datagrams are sent."""
         ...
 
     def receive(self, datagrams: Sequence[tuple[LinkId, Address, bytes]], now: float) -> None: ...
@@ -54,7 +54,10 @@ class Sender(Protocol):
 
 
 def _send_runs(sender: Sender, runs: dict[tuple[LinkId, Address, bool], list[bytes]]) -> None:
-    """Send all datagrams in `runs`, then clear it. Its keys are (link, address, `Transmit.single`)."""
+    """Send all datagrams in `runs` and empty the dict.
+
+    runs: (link, address, `Transmit.single`) -> the datagrams to send.
+    """
     for (link, address, single), run in runs.items():
         if single:
             for data in run:
@@ -82,9 +85,9 @@ class Driver(Generic[_Event]):
     ) -> None:
         """Set up the timer and the clock for `core`.
 
-        on_jump: called with the size of a wall clock jump in seconds, before the core gets its next input. If this
-                 callback calls the core, it must pass `input_time` as the time.
-        on_late: called with the delay in seconds if the timer fires more than LATE seconds late.
+        on_jump: called when the wall clock has jumped, with the size of the jump in seconds. It runs before the core
+                 gets its next input. If it calls the core, it must pass `input_time` as the current time.
+        on_late: called when the timer fires more than LATE seconds late, with the delay in seconds.
         """
         self._loop = loop
         self._core = core
@@ -126,7 +129,10 @@ class Driver(Generic[_Event]):
             self.pump()
 
     def call_core_in_batch(self, method: Callable[..., Any], *arguments: Any) -> None:
-        """Call the core like `call_core`, but process the output of all such calls in the next loop iteration."""
+        """Call the core like `call_core`, but defer its output to the next iteration of the event loop.
+
+        The output of all calls made until then is processed together.
+        """
         if not self._batching:
             self._batching = True
             self._loop.call_soon(self._end_batch)
@@ -137,9 +143,9 @@ class Driver(Generic[_Event]):
         self.pump()
 
     def after_events(self, callback: Callable[[], None]) -> None:
-        """Call `callback` when all waiting events have been reported, or at once if none are being reported.
+        """Call `callback` once the driver has dispatched all queued events, or at once if it is not dispatching.
 
-        Event handlers use it to pass on many events together, without another iteration of the event loop.
+        This lets event handlers process many events as a batch, without another iteration of the event loop.
         """
         if self._pumping:
             self._after_events.append(callback)
@@ -147,7 +153,7 @@ class Driver(Generic[_Event]):
             callback()
 
     def pump(self) -> None:
-        """Send output, report events and set the timer. Repeat if an event handler has called the core."""
+        """Send the core's output, report its events and set its timer. Repeat if an event handler calls the core."""
         if self._pumping:
             self._again = True
             return
@@ -200,11 +206,11 @@ class Driver(Generic[_Event]):
             _send_runs(sender, runs)
 
     def _update_alarm(self) -> None:
-        """Reschedule the timer if the deadline is now earlier or much later.
+        """Reschedule the timer if the core's deadline has moved earlier, or much later.
 
-        If the deadline is only slightly later, the timer fires early, finds nothing due and is rescheduled then. That
-        is cheaper than rescheduling for every packet. If the deadline is much later, firing early would wake an idle
-        process needlessly.
+        If the deadline has moved only slightly later, the timer is left alone. It fires early and is rescheduled then,
+        which is cheaper than rescheduling it for every packet. For a much later deadline, firing early would wake an
+        idle process needlessly.
         """
         due, armed = self._core.next_timeout(), self._armed_for
         if due is not None and (armed is None or not armed <= due <= armed + MIN_SETBACK):

@@ -12,9 +12,9 @@ _TRACEBACK = b"Traceback (most recent call last):"
 
 
 def log_failure(future: _Future) -> _Future:
-    """Arrange to log the exception of a task or future that is never awaited. Return `future`.
+    """Make sure that an exception in a task or future is logged even if nobody awaits it. Return `future`.
 
-    asyncio would log the exception only when the task is freed, and an executor would never log it.
+    Without this, asyncio logs the exception only when the task is garbage-collected, and an executor never logs it.
     """
 
     def on_done(done: _Future) -> None:
@@ -31,7 +31,7 @@ def log_exception(text: str, error: BaseException) -> None:
 
 
 def log_child_failure(program: str, output: bytes) -> None:
-    """Log the traceback in the output of a child process that has failed, if there is one."""
+    """Search the output of a failed child process for a Python traceback, and log the traceback if one is found."""
     if (start := output.find(_TRACEBACK)) >= 0:
         trace = output[start:].decode(errors="replace")
         logging.getLogger(__name__).error(f"internal error in {program}", extra={"traceback": trace})

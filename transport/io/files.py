@@ -24,7 +24,7 @@ QUARANTINED = ".damaged"
 def write_durably(path: Path, data: bytes, mode: int = 0o600) -> None:
     """Atomically replace the content of `path`. After an OSError, the file has either its old or its new content.
 
-    A failed write leaves no temporary file, because other files may need the space.
+    If the write fails, the temporary file is deleted to free its disk space.
     """
     temporary = path.with_name(path.name + ".new")
     temporary.unlink(missing_ok=True)  # recreated below, so that it has the right mode from the start
@@ -62,9 +62,9 @@ def read_if_present(path: Path) -> bytes | None:
 
 
 def read_state_file(path: Path, log: Log) -> bytes | None:
-    """Return the content of a file that has a checksum, or None if the file is missing or damaged.
+    """Read a state file and verify its checksum. Return the content, or None if the file is missing or damaged.
 
-    A damaged file is quarantined. Raises OSError if the file cannot be read or renamed.
+    A damaged file is renamed to NAME.damaged. Raises OSError if the file cannot be read or renamed.
     """
     data = read_if_present(path)
     if data is None:
@@ -90,7 +90,7 @@ class DiscardingWriter:
         self._loop = loop
 
     def write(self, path: Path, data: bytes, done: Callable[[], None] | None = None, mode: int = 0o600) -> None:
-        """Ignore the write. `done` is called from the loop, never from within this call."""
+        """Discard the data and schedule `done` on the event loop. `done` never runs before this method returns."""
         if done is not None:
             self._loop.call_soon(done)
 
@@ -101,11 +101,11 @@ class DiscardingWriter:
 
 
 class FileWriter:
-    """Writes files on a single thread, in the order of the calls. Callbacks run on the loop.
+    """Writes files on a single worker thread, in the order requested. Callbacks run on the event loop.
 
-    A failed write is reported and retried every second until it succeeds or is replaced by a newer write to the same
-    file. A write's callback must not run before the data is on disk. Reserved ring numbers, for example, depend on this
-    guarantee.
+    A failed write is reported. It is retried every second until it succeeds or a newer write to the same file replaces
+    it. A write's callback never runs before the data is on disk. Callers rely on this, for example to reserve ring
+    sequence numbers.
     """
 
     RETRY = 1.0
@@ -136,7 +136,7 @@ class FileWriter:
         self._submit(path, data, done, mode, number)
 
     def notify_when_saved(self, done: Callable[[bool], None]) -> None:
-        """Call `done` with True once all writes are on disk, or with False if a file cannot be written."""
+        """Call `done(True)` once all queued writes are on disk, or `done(False)` if a file cannot be written."""
         self._waiting.append(done)
         self._notify_waiting()
 

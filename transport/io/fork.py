@@ -1,9 +1,10 @@
 """Uses the VM generation id to detect that this virtual machine was restored from a snapshot or cloned.
 
-Another machine that resumed from the same snapshot may already have used the packet counters in this machine's memory.
-The clock of a restored machine does not always jump, so checking the clock (driver.py) is not enough. Linux's vmgenid
-driver reports a new id in a uevent with NEW_VMGENID=1 (drivers/virt/vmgenid.c). Older kernels do not, so only the clock
-check works on them.
+Another machine that resumed from the same snapshot may already have encrypted packets with the same keys and counters.
+Watching for clock jumps (driver.py) is not enough, because the clock of a restored machine does not always jump.
+
+Linux's vmgenid driver reports a new id in a uevent with NEW_VMGENID=1 (drivers/virt/vmgenid.c). Older kernels do not
+send this uevent, so a clock jump is the only local sign of a restore there.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Reads the clock once for each input, and detects jumps of the wall clock.
+"""Reads the clock once for each input to a core, and detects jumps of the wall clock.
 
-All work that one input causes must use the same timestamp. Otherwise, when a wall clock jump triggers a key renewal,
-later packets could get an earlier timestamp than the renewal. Their sessions would then look older than the new keys.
+All work caused by one input must use the same timestamp. For example, a wall clock jump triggers a key renewal just
+before the input is processed. If the renewal read the clock again, it would get a later timestamp than the input.
+Sessions established by that input would then appear to be older than the new keys.
 """
 
 from __future__ import annotations
@@ -19,9 +20,12 @@ class InputClock:
     __slots__ = ("_clock", "_offset", "_on_jump", "_wall", "now")
 
     def __init__(self, clock: Callable[[], float], wall: Callable[[], float], on_jump: Callable[[float], None]) -> None:
-        """clock:   returns the time on the cores' clock.
-        wall:    returns Unix time.
-        on_jump: called with the size of a wall clock jump in seconds. `now` is then the time of the next input.
+        """Take the first reading of both clocks.
+
+        clock:   a function that returns the time on the clock that the cores use.
+        wall:    a function that returns Unix time.
+        on_jump: called when the wall clock has jumped, with the size of the jump in seconds. At that point, `self.now`
+                 already holds the time of the new input.
         """
         self._clock = clock
         self._wall = wall
@@ -31,8 +35,9 @@ class InputClock:
         self._offset = wall() - self.now
 
     def start_input(self) -> float:
-        """Return the time of a new input. Report a wall clock jump first, before the core seals any packet.
+        """Read the clock and return the timestamp for a new input.
 
+        If the wall clock has jumped, call `on_jump` first, so that it runs before the core encrypts another packet.
         Gradual clock adjustments are too small to count as jumps.
         """
         self.now = now = self._clock()

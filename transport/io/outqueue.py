@@ -1,8 +1,10 @@
 """Sends datagrams on one UDP socket without blocking.
 
-If the kernel supports GSO, several datagrams are sent in one call, as a *train* that the kernel splits. If the socket
-is full, datagrams wait in a bounded queue until it is writable. Urgent datagrams (pings, pongs, handshakes) have their
-own queue, which is sent first, so that a flood of data cannot take a path down.
+If the kernel supports segmentation offload (GSO), several datagrams are sent in one system call. Such a batch is called
+a *train*. If the socket buffer is full, datagrams wait in a bounded queue until the socket is writable again.
+
+Urgent datagrams (pings, pongs, handshakes) have their own queue, which is sent first. A flood of data therefore cannot
+delay the pings and make a path appear to be down.
 """
 
 from __future__ import annotations
@@ -40,14 +42,14 @@ class Sends(Protocol):
 
 @dataclass(slots=True)
 class OutStats:
-    """Counters for one socket.
+    """Send counters for one socket.
 
-    datagrams, bytes: sent to the kernel.
-    trains:           calls that carried several datagrams.
-    waited:           datagrams that could not be sent at once, including those dropped.
+    datagrams, bytes: the totals passed to the kernel.
+    trains:           system calls that sent several datagrams.
+    waited:           datagrams that could not be sent immediately, including those that were then dropped.
     dropped:          datagrams dropped because the queue was full.
-    failed:           datagrams rejected by the kernel. This includes rejections for lack of memory (ENOBUFS): the
-                      socket remains writable, so waiting for it would cause a busy loop.
+    failed:           datagrams rejected by the kernel, including for lack of memory (ENOBUFS). Those are not queued:
+                      the socket stays writable after ENOBUFS, so retrying would cause a busy loop.
     """
 
     datagrams: int = 0
@@ -81,7 +83,7 @@ class OutQueue:
         return bool(self._urgent or self._data)
 
     def send_urgent(self, address: Address, data: bytes) -> None:
-        """Send an urgent datagram immediately, or queue it ahead of all waiting data if the socket is full."""
+        """Send an urgent datagram immediately. If the socket buffer is full, queue it ahead of all normal data."""
         if self._urgent or not self._send_one(address, data):
             self.stats.waited += 1
             if len(self._urgent) < URGENT_MAX:
@@ -90,7 +92,7 @@ class OutQueue:
                 self.stats.dropped += 1
 
     def send_data(self, address: Address, batch: list[bytes]) -> None:
-        """Send a batch in order, in trains if possible. Once the socket is full, queue the remaining datagrams."""
+        """Send datagrams in order, several per system call if possible. Queue the rest once the socket is full."""
         left = batch if self.waiting else self._send(address, batch)
         self.stats.waited += len(left)
         for data in left:
@@ -101,7 +103,10 @@ class OutQueue:
             self._data.append((address, data))
 
     def try_train(self, address: Address, train: bytes, segment: int) -> bool:
-        """Send the datagrams in `train` in one call (see `cut_train`). Return False if nothing was sent."""
+        """Try to send the concatenated datagrams in `train` with one system call. Return False if nothing was sent.
+
+        segment: the size of each datagram except the last (see `cut_train`).
+        """
         possible = self.gso and not self.waiting and is_one_call(train, segment)
         return possible and self._send_train(address, [train], segment)
 
@@ -117,7 +122,7 @@ class OutQueue:
             self._data_bytes -= len(self._data.popleft()[1])
 
     def _send(self, address: Address, batch: list[bytes]) -> list[bytes]:
-        """Send until the socket is full. Return the unsent datagrams."""
+        """Send the datagrams in `batch` until the socket buffer is full. Return those that were not sent."""
         if len(batch) == 1:
             return [] if self._send_one(address, batch[0]) else batch
         sent = 0
@@ -132,9 +137,10 @@ class OutQueue:
         return []
 
     def _send_train(self, address: Address, run: list[bytes], segment: int) -> bool:
-        """Send `run` in one system call. The kernel concatenates it and splits it into datagrams of `segment` bytes.
+        """Send the data in `run` with one system call (GSO), as datagrams of `segment` bytes.
 
-        Return False if nothing was sent; sending the datagrams one by one will reveal the reason.
+        Return False if nothing was sent. The caller then sends the datagrams one by one, and any error is reported at
+        that point.
         """
         control: list[tuple[int, int, Any]] = [(SOL_UDP, UDP_SEGMENT, _SEGMENT.pack(segment))]
         try:
@@ -149,9 +155,9 @@ class OutQueue:
         return True
 
     def _send_one(self, address: Address, data: bytes) -> bool:
-        """Send one datagram. Return False if the socket is full.
+        """Send one datagram. Return False if the socket buffer is full.
 
-        After any other error, the datagram counts as sent, because Totem resends missing messages.
+        After any other error, drop the datagram and return True. This is safe because Totem resends missing messages.
         """
         for attempt in range(1, _MAX_TRIES + 1):
             try:

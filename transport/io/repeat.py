@@ -23,9 +23,12 @@ class Repeater:
         return bool(self._timers)
 
     def every(self, seconds: float, action: Callable[[], object], first: float | None = None) -> None:
-        """Call `action` repeatedly, even after it has raised an exception. Calls that a busy loop missed are skipped.
+        """Call `action` at intervals of `seconds`, even if an earlier call raised an exception.
 
-        first: seconds until the first call; by default, one interval. With 0, the first call is made before returning.
+        If the event loop falls behind, the missed calls are skipped.
+
+        first: the delay before the first call, in seconds; one interval by default. If it is 0, the first call is made
+               before this method returns.
         """
 
         @wraps(action)  # the loop watch reports slow callbacks by name

@@ -35,11 +35,14 @@ _GONE = frozenset({errno.EINVAL, errno.EADDRNOTAVAIL})  # errors when the sendin
 class SocketTrouble:
     """A problem reported by a socket.
 
-    kind:    refused or unreachable: nothing is listening at `address`, or there is no route to it.
-             too_big: IP packets larger than `size` bytes do not reach `address`.
-             unbound or bound: this node's own address on the link cannot be used, or can be used again.
-    reason:  one short sentence.
-    address: None for the node's own address; port 0 means any port of that IP address.
+    kind:    one of these strings:
+             refused      nothing is listening at `address`.
+             unreachable  there is no route to `address`.
+             too_big      IP packets larger than `size` bytes do not reach `address`.
+             unbound      this node cannot use its own address on the link.
+             bound        this node can use its own address again.
+    reason:  a description in one short sentence.
+    address: the remote address, or None for "unbound" and "bound". Port 0 matches any port.
     sure:    True if detected by the local kernel; False if reported by an ICMP message, which anybody can forge.
     """
 
@@ -105,21 +108,24 @@ def _set_buffers(sock: socket.socket, size: int) -> None:
 
 
 def set_gro(sock: socket.socket, on: bool) -> bool:
-    """Turn GRO, which lets one call receive a train of datagrams, on or off. Return False if it is not supported."""
+    """Turn the kernel's merging of received datagrams (GRO) on or off. Return False if it is not supported."""
     return _set_option(sock, SOL_UDP, UDP_GRO, int(on))
 
 
 def supports_gso(sock: socket.socket) -> bool:
-    """Return True if the kernel can split a train of datagrams (GSO).
+    """Return True if the kernel can send several datagrams in one system call (GSO).
 
-    Setting the option to 0 tests for support without enabling GSO. Each send enables GSO with a control message.
+    The check sets UDP_SEGMENT to 0, which leaves GSO off for the socket. Senders enable GSO per call, with a control
+    message.
     """
     return _set_option(sock, SOL_UDP, UDP_SEGMENT, 0)
 
 
 def format_source(address: tuple[str, int] | tuple[str, int, int, int]) -> Address:
-    """Return a datagram's source address in the format that the link layer uses. A link-local IPv6 address includes its
-    scope."""
+    """Convert a datagram's source address to the (IP, port) form that the link layer uses.
+
+    A link-local IPv6 address includes its scope.
+    """
     if len(address) == 4 and address[3]:
         return f"{address[0]}%{_interface_name(address[3])}", address[1]
     return address[0], address[1]
@@ -134,7 +140,10 @@ def _interface_name(index: int) -> str:
 
 
 def read_errors(sock: socket.socket, link: LinkId) -> list[SocketTrouble]:
-    """Read up to 64 entries from the error queue. If any are left, the socket becomes ready again."""
+    """Read up to 64 entries from the socket's error queue, and return the problems that they report.
+
+    If more entries remain, the next poll reports the socket as ready again.
+    """
     troubles = []
     for _ in range(_ERRORS_PER_CALL):
         try:

@@ -30,7 +30,10 @@ def spare_of(path: Path) -> Path:
 
 
 def read_file(path: Path) -> bytes | None:
-    """Return a file's content, None if it is missing, or b"" if the disk cannot read it. Raises OSError otherwise."""
+    """Return the content of a file, or None if the file does not exist.
+
+    Return b"" after an I/O error or file system corruption. Raises OSError for any other error.
+    """
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             return file.read(MAX_BYTES) or b""
@@ -43,7 +46,10 @@ def read_file(path: Path) -> bytes | None:
 
 
 def read_spare(path: Path) -> bytes | None:
-    """Return the content stored in the spare of `path`, or None if the spare is missing or damaged. Raises OSError."""
+    """Return the content of the spare copy of `path`, or None if that copy is missing or damaged.
+
+    Raises OSError for other failures, such as missing permissions.
+    """
     try:
         return strip_checksum(read_file(spare_of(path)) or b"")
     except WireError:
@@ -51,7 +57,10 @@ def read_spare(path: Path) -> bytes | None:
 
 
 def read_intact(path: Path, is_valid: IsValid) -> bytes | None:
-    """Return the content of the file if it is intact, else that of its spare, else None. Raises OSError."""
+    """Return the content of `path`, falling back to its spare copy if the file is missing or damaged.
+
+    Return None if neither copy is intact. Raises OSError for other failures, such as missing permissions.
+    """
     data, spare = read_file(path), read_spare(path)
     if data is not None and is_valid(data) and (spare is None or not is_damaged_copy(data, spare)):
         return data
@@ -69,7 +78,7 @@ def is_json(data: bytes) -> bool:
 def is_damaged_copy(data: bytes, original: bytes) -> bool:
     """Return True if `data` looks like a damaged copy of `original`: truncated, zeroed, or with one flipped bit.
 
-    This distinguishes damage from a deliberate change in files without a checksum.
+    For files without a checksum, this is how damage is distinguished from a deliberate edit.
     """
     if len(data) < len(original):
         return original.startswith(data)
@@ -85,15 +94,19 @@ def write_both(path: Path, data: bytes) -> None:
 
 
 def remove_both(path: Path) -> None:
-    """Delete the spare and then the file, so that a leftover spare cannot restore the file. Raises OSError."""
+    """Delete a file and its spare copy. Raises OSError if that fails.
+
+    The spare is deleted first. Otherwise, it could be left behind and later be used to restore the file.
+    """
     spare_of(path).unlink(missing_ok=True)
     path.unlink(missing_ok=True)
 
 
 def replace_damaged(path: Path, data: bytes, mode: int = 0o600) -> None:
-    """Copy a damaged file to NAME.damaged, then replace its content with `data`. Raises OSError.
+    """Copy a damaged file to NAME.damaged, then replace the original with `data`. Raises OSError if that fails.
 
-    The file is copied, not renamed. Otherwise a power cut could make it look as if the file had never existed.
+    Renaming the file would be unsafe. After a power failure between the two steps, the file would appear never to have
+    existed.
     """
     if (damaged := read_file(path)) is not None:
         write_durably(path.with_name(path.name + QUARANTINED), damaged)
@@ -101,9 +114,11 @@ def replace_damaged(path: Path, data: bytes, mode: int = 0o600) -> None:
 
 
 def update_spare(path: Path, data: bytes, log: Log) -> None:
-    """Make the spare match `data`, the intact content of `path`. Raises OSError.
+    """Bring the spare copy of `path` up to date. Raises OSError if that fails.
 
-    An outdated spare is deleted first, so it does not survive a failed write.
+    data: the verified content of `path`.
+
+    An outdated spare is deleted first, so that it cannot survive if the write fails.
     """
     spare, found = spare_of(path), read_spare(path)
     if found == data:

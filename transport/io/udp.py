@@ -1,9 +1,11 @@
-"""Manages a node's UDP sockets: one for each link, all read together.
+"""Manages a node's UDP sockets, one for each link.
 
-All sockets are registered with one epoll object, which the event loop watches as a single file descriptor. In each
-wake-up, all readable sockets are read before the core processes anything, because a token may overtake messages on
-another socket. Some event loops, such as libuv's, stop watching a file descriptor that reports an error. The epoll
-descriptor never reports an error.
+Whenever the process wakes up, all readable sockets are read before the core processes any datagram. This is necessary
+because the token may overtake earlier messages that arrive on another socket.
+
+The sockets are registered with a separate epoll object, and the event loop watches only that object. Some event loops,
+such as libuv, stop watching a file descriptor once it reports an error. A UDP socket can report errors, but the epoll
+descriptor never does.
 """
 
 from __future__ import annotations
@@ -53,9 +55,9 @@ class UdpStats:
     """Counters for all sockets.
 
     reads:            receive calls that returned data.
-    datagrams, bytes: received.
-    cut_in, cut_out:  datagrams dropped because of cuts made with set_cuts().
-    unsent:           datagrams for links without a socket.
+    datagrams, bytes: the totals received.
+    cut_in, cut_out:  incoming and outgoing datagrams that were dropped on purpose (see `UdpSockets.set_cuts`).
+    unsent:           datagrams that were not sent because their link has no socket.
     """
 
     reads: int = 0
@@ -77,13 +79,13 @@ class _Link:
 
 
 class UdpSockets:
-    """Manages the sockets bound to this node's address on each link.
+    """Manages this node's UDP sockets, each bound to the node's address on one link.
 
     addresses:    link -> (numeric IP, port). Different links must differ in address or port.
-    on_datagrams: called once per wake-up with everything that was read, in order for each socket.
-    on_error:     called for refusals, oversized packets, and links that cannot be bound (retried every second). It is
-                  called only from the event loop, never during a call to this object.
-    gso, gro:     False disables the offloads even if the kernel supports them.
+    on_datagrams: called once per wake-up with all datagrams that were read. Those from the same socket are in order.
+    on_error:     called when a datagram is refused or too large, or when a socket cannot be bound. Binding is retried
+                  every second. The callback always runs from the event loop, never inside a call to this object.
+    gso, gro:     False disables segmentation or receive offload, even if the kernel supports it.
     """
 
     def __init__(
@@ -207,13 +209,15 @@ class UdpSockets:
     # ---- links cut by `clusterctl lab`
 
     def set_cuts(self, cuts: dict[tuple[str, LinkId], Cut]) -> None:
-        """Drop incoming datagrams, outgoing datagrams or both for each of these (IP, link) pairs. This replaces all
-        earlier cuts."""
+        """Block traffic for the given (IP, link) pairs, replacing any earlier blocks.
+
+        cuts: (IP, link) -> the direction to block: "in", "out" or "both".
+        """
         self._cuts_in = {key for key, way in cuts.items() if way in ("both", "in")}
         self._cuts_out = {key for key, way in cuts.items() if way in ("both", "out")}
 
     def _is_cut_out(self, link: LinkId, address: Address, count: int) -> bool:
-        """Return True if datagrams to this address are dropped. If so, add `count` to the number dropped."""
+        """Return True if `set_cuts` has blocked sending to `address`. If so, add `count` to the dropped datagrams."""
         if (address[0], link) not in self._cuts_out:
             return False
         self.stats.cut_out += count
@@ -222,7 +226,7 @@ class UdpSockets:
     # ---- sending
 
     def send(self, link: LinkId, address: Address, run: list[bytes]) -> None:
-        """Send a run of datagrams in order, in trains if possible."""
+        """Send datagrams in order, several per system call (GSO) if possible."""
         if self._cuts_out and self._is_cut_out(link, address, len(run)):
             return
         entry = self._links.get(link)
@@ -240,7 +244,10 @@ class UdpSockets:
             self.send(link, address, cut_train(train, segment))
 
     def send_urgent(self, link: LinkId, address: Address, data: bytes) -> None:
-        """Send a ping, pong, probe or handshake before any waiting data. Queued data cannot cause it to be dropped."""
+        """Send a ping, pong, probe or handshake ahead of any queued data.
+
+        Urgent datagrams have their own queue, so they are not dropped when the data queue is full.
+        """
         if self._cuts_out and self._is_cut_out(link, address, 1):
             return
         entry = self._links.get(link)
@@ -259,7 +266,7 @@ class UdpSockets:
             self.send(link, address, run)
 
     def _watch_for_room(self, entry: _Link) -> None:
-        """Watch for free space in the socket's buffer while datagrams are queued, and stop watching otherwise."""
+        """Poll the socket for writability if it has queued datagrams, and stop doing so once the queue is empty."""
         if entry.sock is None or entry.out is None or entry.watched_for_room == entry.out.waiting:
             return
         entry.watched_for_room = entry.out.waiting
@@ -268,10 +275,10 @@ class UdpSockets:
     # ---- receiving
 
     def _on_ready(self) -> None:
-        """Read all ready sockets and pass on their datagrams in one batch.
+        """Read all ready sockets and pass their datagrams to `on_datagrams` in one batch.
 
-        The first round reads each socket only once. That usually empties it, and a poll confirms this faster than
-        another read would.
+        The first pass reads each socket only once, which usually empties it. Polling the sockets again is then cheaper
+        than a second read that returns nothing.
         """
         batch: list[Datagram] = []
         budget = [_BATCH_BYTES, _BATCH_READS]
@@ -339,7 +346,7 @@ class UdpSockets:
 
 
 def _segment_size(control: list[tuple[int, int, bytes]]) -> int:
-    """Return the size of each datagram in a received train, or 65536 if the kernel received only one datagram."""
+    """Return the size of the datagrams that the kernel merged into one read (GRO), or 65536 if it merged none."""
     for level, option, data in control:
         if level == SOL_UDP and option == UDP_GRO and len(data) >= _SEGMENT.size:
             size: int = _SEGMENT.unpack_from(data)[0]

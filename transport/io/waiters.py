@@ -18,11 +18,12 @@ class Waiters(Generic[Key, Result]):
         self._futures: dict[Key, list[asyncio.Future[Result]]] = {}
 
     async def wait(self, key: Key, start: Callable[[], object] = lambda: None, timeout: float | None = None) -> Result:
-        """Call `start`, then wait for the result.
+        """Call `start`, then wait for the result for `key` and return it.
 
         timeout: in seconds; None waits indefinitely.
 
-        Raises any exception from `start`, the error passed to `fail` or `fail_all`, or TimeoutError.
+        Raises TimeoutError if the timeout expires. Also raises any exception from `start`, or the error that was passed
+        to `fail` or `fail_all`.
         """
         future = self.add(key)
         try:

@@ -22,9 +22,9 @@ def format_address(address: Address) -> str:
 class ReachabilityChange:
     """A peer became reachable (its first path came up) or unreachable (its last path went down).
 
-    reason:  the evidence, in one short sentence.
-    refused: the peer's host reported that nothing is listening on the port.
-    row:     all peers that are reachable now, which form this node's row in the reachability matrix.
+    reason:  the cause of the change, in one short sentence.
+    refused: True if the peer's host reported that nothing is listening on the port.
+    row:     all peers that are reachable now. They form this node's row in the reachability matrix.
     """
 
     peer: NodeId
@@ -36,20 +36,20 @@ class ReachabilityChange:
 
 @dataclass(frozen=True, slots=True)
 class MtuChange:
-    """`Links.frame_budget()` changed to `budget`."""
+    """Reports a new maximum size for unfragmented frames. `budget` is the new value of `Links.frame_budget()`."""
 
     budget: int
 
 
 @dataclass(slots=True)
 class PathSend:
-    """A link message to be sealed in the session with `peer` and sent to `address` on `link`.
+    """A link message that the caller must encrypt with the session key for `peer` and send to `address` on `link`.
 
     payload: the complete message, including padding.
-    pad_to:  for an MTU probe, the UDP payload size of the sealed datagram; otherwise None.
-    train:   for a probe train, the messages that follow `payload`. All must be sent in one call.
+    pad_to:  for an MTU probe, the UDP payload size after encryption; otherwise None.
+    train:   for a batch of probes, the messages that follow `payload`. The batch must be sent in one system call.
 
-    If there is no session, the caller sends only a handshake (see Links.next_handshake_address).
+    If there is no session with the peer, the caller sends only a handshake (see Links.next_handshake_address).
     """
 
     peer: NodeId

@@ -1,15 +1,14 @@
 """Splits ring frames that are too large for a path, and reassembles them in bounded memory.
 
-docs/internals/link-protocol.md describes the format. Fragments may arrive in any order; when memory runs short, the
-oldest
-incomplete frame is dropped. The plaintext of a ring packet has one of two forms:
+docs/internals/link-protocol.md describes the format. Fragments may arrive in any order. When the memory limit is
+reached, the oldest incomplete frame is dropped. The plaintext of a ring packet has one of two forms:
 
     0x00, frame                                                        a whole frame
     0x01, frame id u32, index u16, count u16, total u32, piece         a fragment
 
-Every piece has ceil(total / count) bytes, except for the last, which holds the remainder. Each fragment can therefore
-be checked on its own, and pieces from two different splits are never joined. Fragments are authentic, because they are
-sealed like whole frames.
+`total` is the size of the frame, and `count` is the number of pieces. Every piece except the last has
+ceil(total / count) bytes. The receiver can therefore validate each fragment on its own. It never mixes pieces of a
+frame that was split in two different ways. Fragments are encrypted and authenticated like whole frames.
 """
 
 from __future__ import annotations
@@ -45,7 +44,10 @@ def budget_of(max_payload: int) -> int:
 
 
 def _piece_size(total: int, count: int) -> int:
-    """Return the size of each piece but the last. Raises WireError if no valid split has these numbers."""
+    """Return the piece size for a frame of `total` bytes that is split into `count` pieces.
+
+    The last piece may be shorter. Raises WireError if the frame cannot be split that way.
+    """
     if not 0 < total <= MAX_FRAME or not 2 <= count <= MAX_FRAME // MIN_PIECE:
         raise WireError(f"invalid fragment: {count} pieces for a frame of {total} bytes")
     size = -(-total // count)
@@ -55,9 +57,10 @@ def _piece_size(total: int, count: int) -> int:
 
 
 class Fragmenter:
-    """Splits the frames of one sender.
+    """Splits the frames of one sender into fragments.
 
-    first_id: a random number, so that fragments from a restarted sender are not joined to its old frames.
+    first_id: the id of the first fragmented frame. It should be random, so that receivers do not mix fragments sent
+              before and after a restart.
     """
 
     __slots__ = ("_next_id", "_recent_ids")
@@ -67,12 +70,13 @@ class Fragmenter:
         self._recent_ids: dict[tuple[bytes, int], tuple[int, int]] = {}  # (name, number of pieces) -> (id, times sent)
 
     def split(self, frame: bytes, budget: int, name: bytes = b"", small: bool = False) -> list[bytes]:
-        """Return plaintexts of at most budget + 1 bytes: the whole frame if it fits, otherwise its fragments.
+        """Return the unencrypted packets for a frame: a single packet if the frame fits, otherwise one per fragment.
 
-        budget: as returned by `budget_of` or `Links.frame_budget`.
-        name:   a unique name for a frame that may be resent. Resent fragments complement those that have already
-                arrived, so the frame gets through even if many are lost.
-        small:  True for the smallest fragments that the format permits. A frame that fits is not split even then.
+        budget: the size of the largest frame that fits in one packet (see `budget_of`, `Links.frame_budget`). A packet
+                may be one byte longer than this, because of its type byte.
+        name:   identifies a frame that may be resent. Resent fragments keep their frame id, so the receiver can combine
+                fragments from several attempts. The frame then gets through even under heavy loss.
+        small:  True to use the smallest fragments that the format permits. A frame that fits is still sent whole.
 
         Raises TooLarge if the frame exceeds MAX_FRAME bytes.
         """
@@ -169,9 +173,9 @@ class Reassembler:
         self._due_known = True  # _due is up to date
 
     def receive(self, sender: NodeId, plaintext: bytes, now: float) -> bytes | None:
-        """Return the frame that this plaintext contains or completes, or None.
+        """Process a decrypted ring packet. Return a frame if one is now complete, otherwise None.
 
-        plaintext: authentic data from `sender`. Invalid content is counted and raises no exception.
+        plaintext: authenticated data from `sender`. Malformed data is counted in `stats` and raises no exception.
         """
         if plaintext[:1] == _KIND_WHOLE:
             return plaintext[1:]
@@ -182,10 +186,10 @@ class Reassembler:
             return None
 
     def _receive_fragment(self, sender: NodeId, plaintext: bytes, now: float) -> bytes | None:
-        """Handle one fragment.
+        """Store one fragment. Return the reassembled frame if it is now complete, otherwise None.
 
-        This runs for every datagram of a large message, so the frame's total size and piece count are checked only for
-        its first fragment.
+        This runs for every datagram of a large message. To save time, the frame's size and piece count are fully
+        validated only for the first fragment that arrives.
         """
         if len(plaintext) <= _HEAD.size or plaintext[0] != FRAGMENT:
             raise WireError(f"invalid ring packet of {len(plaintext)} bytes: neither a frame nor a fragment")

@@ -45,9 +45,9 @@ class LinkStats:
     """Link message counters.
 
     malformed:     session payloads that are not valid link messages.
-    strays:        datagrams from a peer, or on a link, that is not configured.
+    strays:        datagrams for which no path is configured, because the peer or the link is unknown.
     overflow:      link messages dropped because the queue was full.
-    pongs_ignored: unexpected, repeated or late pongs, which prove nothing.
+    pongs_ignored: pongs that were ignored because they were unexpected, duplicated or late.
     """
 
     malformed: int = 0
@@ -68,7 +68,11 @@ class Links:
     """Manages the paths to all configured peers, on all links where both sides have an address."""
 
     def __init__(self, config: TransportConfig, resolve: Resolve, entropy: Entropy, now: float, log: Log) -> None:
-        """resolve: (node, link) -> address, including this node's own addresses. The caller resolves host names."""
+        """Create the paths to all configured peers.
+
+        resolve: maps (node, link) to an address, for this node as well as its peers. The caller must already have
+                 resolved any host names.
+        """
         self.stats = LinkStats()
         self.pong_ring_id: Callable[[NodeId, float], RingId] = _no_ring
         self.resent_total: Callable[[], int] = _no_messages
@@ -111,11 +115,11 @@ class Links:
     # ---- input
 
     def receive(self, peer: NodeId, link: LinkId, source: Address, payload: bytes, size: int, now: float) -> None:
-        """Handle a link message: an authentic session payload whose first byte is below 0x40.
+        """Handle a link message: an authenticated session payload whose first byte is below 0x40.
 
-        size: bytes in the whole UDP payload.
+        size: the size of the whole UDP payload, in bytes.
 
-        The caller must also pass the datagram to `count_received`, like any other.
+        The caller must also count the datagram with `count_received`, as it does for all other datagrams.
         """
         path = self._paths.get((peer, link))
         if path is None:
@@ -172,9 +176,9 @@ class Links:
         path.rx_bytes += size
 
     def count_sent(self, peer: NodeId, link: LinkId, size: int, now: float, count: int = 1) -> None:
-        """Record that `count` datagrams with `size` bytes of UDP payload each were passed to the socket for this path.
+        """Record that `count` datagrams were sent on this path, each with `size` bytes of UDP payload.
 
-        Large datagrams may also trigger a path MTU confirmation.
+        Large datagrams may trigger a probe that verifies the path MTU.
         """
         path = self._paths.get((peer, link))
         if path is None:
@@ -202,9 +206,9 @@ class Links:
             self._on_path_changed(peer, path, before, now)
 
     def on_too_big(self, peer: NodeId, link: LinkId, size: int, now: float, sure: bool = True) -> None:
-        """Handle EMSGSIZE: IP packets larger than `size` bytes do not get through.
+        """Handle EMSGSIZE: IP packets larger than `size` bytes do not reach `peer` on `link`.
 
-        sure: the limit was reported by the local kernel, not by an ICMP message.
+        sure: True if the local kernel reported the limit; False if it came from an ICMP message.
         """
         path = self._paths.get((peer, link))
         if path is not None:
@@ -236,11 +240,11 @@ class Links:
     # ---- paths for data
 
     def route(self, peer: NodeId, redundant: bool) -> list[Route]:
-        """Return (link, address, largest UDP payload) for each path to use next, or [] if no path is up.
+        """Return the routes for the next datagram to `peer`, or [] if no path is up.
 
-        redundant: use every path that is up, for resent messages.
+        Each route is (link, address, largest UDP payload). The caller must not modify the list.
 
-        Do not modify the returned list.
+        redundant: True to use every path that is up, as is done for retransmissions.
         """
         chosen = self._peers.get(peer)
         return chosen.route(redundant) if chosen is not None else []
@@ -251,12 +255,12 @@ class Links:
         return path is None or path.trains.passing
 
     def is_blocked(self, peer: NodeId, link: LinkId) -> bool:
-        """Return True if this path drops even packets of the size that every path should carry (see mtu.py)."""
+        """Return True if this path drops packets even at the minimum MTU (see mtu.py)."""
         path = self._paths.get((peer, link))
         return path is not None and path.mtu.blocked
 
     def opens_trains(self, peer: NodeId, link: LinkId) -> bool:
-        """Return True if the peer has reported on this path that it can decrypt a train that is sealed as one unit."""
+        """Return True if the peer has reported on this path that it can decrypt TRAIN datagrams (sealed_trains.py)."""
         path = self._paths.get((peer, link))
         return path is not None and path.peer_opens_trains
 
@@ -276,10 +280,10 @@ class Links:
         return self._paths[peer, link].next_handshake_address()
 
     def frame_budget(self) -> int:
-        """Return the size of the largest Totem frame that is sent unfragmented to most reachable peers.
+        """Return the size limit for Totem frames, chosen so that most reachable peers receive them unfragmented.
 
-        This is normally the largest size that fits every path in use. However, if most reachable peers accept frames at
-        least twice as large, that larger size is used, and the other peers get fragments.
+        Normally, this is the largest size that fits every path in use. However, if most reachable peers accept frames
+        at least twice that large, their size is used instead. The remaining peers then receive fragments.
         """
         return self._budget
 
@@ -300,7 +304,7 @@ class Links:
     # ---- output
 
     def poll_transmit(self, now: float) -> PathSend | None:
-        """Return the next link message. For a ping, the time of this call counts as the send time."""
+        """Return the next link message to send, or None. If it is a ping, record `now` as its send time."""
         while self.out:
             wanted = self.out.popleft()
             path = wanted.path
@@ -328,10 +332,10 @@ class Links:
         return None
 
     def _fill_train(self, send: PathSend, path: Path, now: float) -> None:
-        """Fill `send` with a train of probes that is as long as the last lost burst.
+        """Fill `send` with a batch of probes that is as large as the last burst of data lost on this path.
 
-        The peer answers only the first few probes. It ignores the rest, because they declare a size larger than their
-        actual size.
+        Only the first few probes are answered. The rest are padding: their size field is deliberately invalid, so the
+        peer ignores them.
         """
         size = path.mtu.payload
         length = train_length(path.trains.size, size)
@@ -357,15 +361,15 @@ class Links:
     # ---- timing and selection
 
     def _pings_together_with(self, peer: NodeId) -> bool:
-        """Return True if this node pings at the same time as `peer`.
+        """Return True if this node and `peer` should send their pings at the same time.
 
-        In a large cluster, the nodes ping in groups.
+        A large cluster is divided into groups by node id, and only the nodes in one group ping together.
         """
         parts = -(-(len(self._peers) + 1) // _PINGING_TOGETHER)
         return peer % parts == self._config.me % parts
 
     def _align_pings(self, now: float) -> None:
-        """Send upcoming pings now, because a peer has just pinged and this process is awake anyway."""
+        """Send this node's upcoming pings early, while the process is awake to handle a peer's ping."""
         if any(path.is_due_soon(now) for path in self._paths.values()):
             for path in self._paths.values():
                 path.align_pings(now)
@@ -408,7 +412,10 @@ class Links:
         self._set_deadline()
 
     def _send_train(self, unchecked: list[tuple[NodeId, Path]], now: float) -> None:
-        """Queue a probe train for the least recently tested path, unless another path is being tested."""
+        """Queue a batch of probes for the least recently tested path in `unchecked`.
+
+        Only one path is tested at a time, so a test that is already in progress takes precedence.
+        """
         if any(not path.trains.passing and path.quality.grade is Grade.CLEAN for path in self._paths.values()):
             for _, path in unchecked:
                 path.trains.assume_dropped(now)
@@ -430,7 +437,7 @@ class Links:
         )
 
     def _check_stall(self, now: float) -> None:
-        """Disregard earlier pings if this process has not run for a while."""
+        """Discard the outstanding pings and ping again if this process has been stalled."""
         if now <= self.deadline + self._stall:
             return
         late = now - self.deadline
@@ -450,7 +457,10 @@ class Links:
         self.deadline = min(self.deadline, path.due)
 
     def _on_path_changed(self, peer: NodeId, path: Path, before: _Snapshot, now: float) -> None:
-        """Report a path change and update the deadline, the routes and the set of reachable peers."""
+        """Report any change to `path` since the snapshot `before`.
+
+        Also update the next deadline, the routes and the set of reachable peers.
+        """
         due = path.due
         if due < self.deadline:
             self.deadline = due
@@ -521,7 +531,10 @@ class Links:
         self._set_deadline()
 
     def limit_ping_intervals(self, exclusion: float, now: float) -> None:
-        """Cap the ping intervals, so that pongs renew the quorum lease within `exclusion` seconds."""
+        """Cap the ping intervals, so that pongs arrive often enough to renew the quorum lease.
+
+        exclusion: the number of seconds after which an unresponsive node may be excluded from the ring.
+        """
         longest = exclusion * LONGEST_PING_INTERVAL
         if longest == self._longest_interval:
             return
@@ -568,9 +581,11 @@ class Links:
 
 @dataclass(slots=True)
 class _QueuedMessage:
-    """A link message that is encoded when it is polled, so that its time and ring id are current.
+    """A link message waiting to be sent.
 
-    size: IP packet size of an MTU probe, in bytes; 0 for a probe train.
+    It is encoded only when it is sent, so that its send time and ring id are up to date.
+
+    size: for an MTU probe, the IP packet size in bytes; 0 for a batch of probes (see trains.py).
     """
 
     peer: NodeId

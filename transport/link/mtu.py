@@ -1,15 +1,16 @@
-"""Finds the MTU in one direction of a path by probing upward, and reduces it when large packets are lost.
+"""Discovers the outbound MTU of a path with increasingly large probes, and lowers it when large packets are lost.
 
-As in RFC 8899, the other end acknowledges each probe. Sizes are IP packet sizes in bytes.
+As in RFC 8899, the peer acknowledges each probe. Sizes are IP packet sizes in bytes. The *safe* size is the minimum
+that every path should carry, and `cap` is the configured maximum.
 
 Invariants between calls:
 
-    safe <= size <= max(safe, cap)      data may use `size`, which rises only after a probe has been acknowledged
-    size < failed_size                  no size that is known to fail is in use
+    safe <= size <= max(safe, cap)      `size` is the MTU used for data; it rises only after a probe is acknowledged
+    size < failed_size                  a size that is known to fail is never used
 
-A lost probe counts only if a small ping sent at the same time or later was answered. If everything is lost, the path is
-down; if only large packets are lost, the size is too large. If not even packets of the safe size get through, the path
-is `blocked`: it carries data only if the peer has no better one.
+A lost probe counts only if a small ping sent at the same time or later was answered. This distinguishes an oversized
+probe from a path that is down. If even packets of the safe size are lost, the path is marked `blocked`. A blocked path
+carries data only if there is no better path to the peer.
 """
 
 from __future__ import annotations
@@ -50,9 +51,10 @@ class _PendingProbe:
 class PathMtu:
     """Searches for the MTU of one path.
 
-    The path calls `due_probes` when it pings, and reports what was sent, acknowledged or refused.
+    The owning Path calls `due_probes` whenever it sends a ping. It also reports which packets were sent, acknowledged
+    or rejected as too large.
 
-    cap: the largest IP packet size to try. A value below the safe size is raised to that size.
+    cap: the largest IP packet size to try. A value below the minimum MTU (`safe_size`) is raised to that minimum.
     """
 
     __slots__ = (
@@ -108,17 +110,17 @@ class PathMtu:
     # ---- path state
 
     def on_path_up(self) -> None:
-        """Start at the safe size and search for a larger one, trying the last working size first."""
+        """Reset the MTU to the minimum and search upward, starting with the last size that worked."""
         self._restart_search([self._last_good, self._cap])
 
     def on_path_down(self) -> None:
-        """Stop the search and return to the safe size."""
+        """Stop the MTU search and fall back to the minimum MTU."""
         self._running = False
         self._reset()
         self.size = self._safe
 
     def set_cap(self, cap: int) -> None:
-        """Change the upper limit. A lower limit applies at once; a higher one starts a search."""
+        """Change the upper limit of the MTU. Lowering it takes effect at once; raising it starts a new search."""
         cap = max(cap, self._safe)
         if cap == self._cap:
             return
@@ -155,14 +157,17 @@ class PathMtu:
     # ---- probes to send
 
     def on_datagram_sent(self, payload: int) -> bool:
-        """Record a datagram with `payload` bytes. Return True if the path MTU must now be confirmed."""
+        """Count a sent datagram of `payload` bytes. Return True if it is time to verify the path MTU with a probe."""
         if payload <= self.safe_payload:
             return False
         self._large_datagrams += 1
         return self._large_datagrams == _CONFIRM_AFTER + 1
 
     def on_data_lost(self) -> None:
-        """Schedule a probe of the current size, even if it is the safe size, because messages had to be resent."""
+        """Schedule a probe to verify the current MTU, because messages had to be resent.
+
+        The probe is sent even if the MTU is already at its minimum.
+        """
         self._doubted = True
         self._large_datagrams = _CONFIRM_AFTER + 1
 
@@ -207,12 +212,13 @@ class PathMtu:
         return self._cap
 
     def due_probes(self, now: float, wait: float, answered: float) -> list[int]:
-        """Return the IP packet sizes to probe now. Overdue probes are evaluated first, so `size` may change.
+        """Return the IP packet sizes to probe now.
 
-        wait:     seconds after which an acknowledgement counts as missing.
-        answered: send time of the newest ping that was answered.
+        Unacknowledged probes are evaluated first, which may lower the MTU (`size`). The caller must call
+        `on_probe_sent` for each probe that it sends.
 
-        Call `on_probe_sent` for each size when its probe is sent.
+        wait:     how many seconds to wait for an acknowledgement.
+        answered: the send time of the most recent ping that was answered.
         """
         if not self._running:
             return []
@@ -257,9 +263,9 @@ class PathMtu:
             self._check()
 
     def _judge_missing_probes(self, now: float, wait: float, answered: float) -> None:
-        """Evaluate probes whose acknowledgement is overdue.
+        """Count overdue probes as lost, and lower the MTU or the search limit after repeated losses.
 
-        If small pings are unanswered too, wait and probe again.
+        A probe does not count as lost if small pings are also going unanswered. It is repeated later instead.
         """
         asked = self._search_probe
         if asked is not None and now - asked.sent_at >= wait:
@@ -286,7 +292,8 @@ class PathMtu:
     def on_too_big(self, limit: int, sure: bool) -> None:
         """Handle a report that packets larger than `limit` bytes do not get through.
 
-        sure: the report comes from the local kernel. An ICMP message is not authenticated and only triggers a probe.
+        sure: True if the report comes from the local kernel. False if it comes from an ICMP message, which may be
+              forged and therefore only triggers a probe.
         """
         if not self._running or limit >= self._failed_size:
             return
@@ -303,7 +310,7 @@ class PathMtu:
             self._misses = max(self._misses, 1)
 
     def _reduce_size(self, limit: int) -> None:
-        """Return to the safe size, then search up to `limit`, because larger packets do not get through."""
+        """Fall back to the minimum MTU, then search upward again as far as `limit` bytes."""
         failed = self.size
         self._restart_search([])
         self._try_next(limit, failed)
@@ -311,7 +318,10 @@ class PathMtu:
         self._check()
 
     def _try_next(self, limit: int, failed: int) -> None:
-        """Try `limit` next if it is more than one byte below the size that failed."""
+        """Make `limit` the next size to probe, provided that it is at least two bytes smaller than `failed`.
+
+        failed: the packet size that did not get through.
+        """
         if limit < failed - 1:
             self._plan.insert(0, limit)
 

@@ -1,16 +1,21 @@
 """Encodes the link messages that test a path: ping, pong, MTU probe and probe acknowledgement.
 
-They travel inside the pairwise session (first byte below 0x40), so they are known to be authentic and fresh before they
-are decoded. docs/internals/link-protocol.md describes them. All fields are big-endian and unsigned.
+These messages are sent inside the session between two nodes, and their first byte is below 0x40. The session has
+already authenticated them and rejected replays by the time they are decoded. docs/internals/link-protocol.md describes
+them. All fields are big-endian and unsigned.
 
     PING       type 0x01, flags, id u64
     PONG       type 0x02, flags, id u64, ring seq u64, ring rep u16, ring incarnation u32
     PROBE      type 0x03, flags, id u64, size u16, padding
     PROBE_ACK  type 0x04, flags, id u64, size u16
 
-Ping flags: bit 0 is set if the sender receives the peer's pings on this link, bit 1 if the id contains the counters
-used by restore_detector.py, bit 2 if the sender opens TRAIN datagrams (transport/security/sealed_trains.py). All other
-bits are sent as zero and ignored on receipt.
+The flags of a ping are:
+
+    bit 0   the sender is receiving the peer's pings on this link
+    bit 1   the id contains the counters used by restore_detector.py
+    bit 2   the sender can decrypt TRAIN datagrams (transport/security/sealed_trains.py)
+
+All other bits are sent as zero and ignored on receipt.
 """
 
 from __future__ import annotations
@@ -54,9 +59,11 @@ class Ping:
 
 @dataclass(slots=True)
 class Pong:
-    """Answers the ping with this id. `ring_id` is the ring for which the answer may renew the pinger's quorum lease.
+    """The reply to a ping.
 
-    See docs/reference/guarantees.md, Q4.
+    id:      the id of the ping.
+    ring_id: the ring reported by the replying node. The pong renews the quorum lease of the node that sent the ping
+             only if that node is in the same ring (docs/reference/guarantees.md, Q4).
     """
 
     id: int
@@ -69,9 +76,9 @@ class Pong:
 
 @dataclass(slots=True)
 class Probe:
-    """Tests whether a datagram with `size` bytes of UDP payload passes.
+    """An MTU probe, which tests whether a datagram of a given size gets through.
 
-    The datagram has that size once it is sealed.
+    size: the UDP payload size of the datagram after encryption, in bytes.
     """
 
     id: int
@@ -94,7 +101,7 @@ class ProbeAck:
 
 
 def decode(payload: bytes) -> Ping | Pong | Probe | ProbeAck:
-    """Decode one link message. Raises WireError for anything else, never struct.error or IndexError."""
+    """Decode one link message. Invalid input always raises WireError, never struct.error or IndexError."""
     size = len(payload)
     kind = payload[0] if size else -1
     if kind == PING and size == _PING.size:

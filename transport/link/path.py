@@ -1,17 +1,19 @@
-"""Tracks one path (a link to a peer): its state, its remote address and its statistics.
+"""Tracks the state, remote address and statistics of a path: the connection to one peer over one link.
 
-Times are in seconds on the caller's clock. A path is up only while both directions work:
+Times are in seconds on the caller's clock. A path is up only while both directions work. It comes up once pong_count
+consecutive pongs have arrived and the peer's latest ping confirms that it receives this node's pings. It goes down if:
 
-    up    pong_count pongs in a row arrived, and the peer's latest ping confirms that it receives ours
-    down  no ping was answered for ping_timeout plus one interval; or the peer no longer receives this node's pings; or
-          the local kernel has no route; or the peer's host refused a datagram and also the ping sent to check this
+- no ping was answered for ping_timeout plus one interval;
+- the peer reports that it no longer receives this node's pings;
+- the local kernel has no route to the peer; or
+- the peer's host refused a datagram, and then also refused a follow-up ping.
 
-A pong counts only if it answers a ping in flight that was sent at most ping_timeout ago. Answers that a stalled process
-reads late therefore prove nothing. Refusals are not authenticated, so a ping verifies them. Forged refusals have no
-effect while the peer answers.
+Refusals are ICMP messages and can be forged, which is why a ping verifies them. They have no effect while the peer
+still answers. A pong counts only if it answers an outstanding ping that is at most ping_timeout old. A process that was
+stalled therefore ignores the old pongs in its socket buffer.
 
 Each time a path flaps, it must stay up for longer before traffic returns to it (`hold_down_until`). The same applies to
-a path that lets only small packets through from time to time. It stays up, but other paths are preferred (peer.py).
+a path that intermittently drops all but small packets. Such a path stays up, but other paths are preferred (peer.py).
 """
 
 from __future__ import annotations
@@ -49,7 +51,8 @@ _SentPing = tuple[float, Address, bool]
 class Path:
     """Tracks the state of one path.
 
-    The caller compares `up` before and after each call, and calls `tick` at `due`.
+    The caller must call `tick` when the time `due` is reached. To detect state changes, it compares the `up` attribute
+    before and after each method call.
     """
 
     __slots__ = (
@@ -103,10 +106,12 @@ class Path:
     def __init__(
         self, name: str, timing: LinkConfig, address: Address, cap: int, first_id: int, phase: float, now: float
     ) -> None:
-        """name:     the peer's name, for messages.
-        first_id: a random number that serves as the first probe id and as the tag for the restore detector.
-        phase:    the offset of the ticks as a fraction (0..1) of the interval. It is the same for all paths of a node,
-                  so that they tick together.
+        """Create a path that is initially down.
+
+        name:     the peer's name, for use in messages.
+        first_id: a random number. It is the first probe id, and also identifies this path for the RestoreDetector.
+        phase:    the offset of the ping schedule, as a fraction (0..1) of the ping interval. All paths of a node have
+                  the same phase, so that they send their pings together.
         """
         self.name = name
         self.link = timing.link
@@ -195,9 +200,9 @@ class Path:
         return targets
 
     def _skip_next_ping(self, now: float) -> None:
-        """Skip the next ping if all pings have been answered.
+        """Skip the next ping if all earlier pings have been answered.
 
-        The following ping is still early enough to detect a failure within one interval plus the timeout.
+        The ping after that is still sent early enough to detect a failure within ping_interval + ping_timeout.
         """
         interval, since = self.timing.ping_interval, self._ping_sent_at
         spare = self.up and self._silent_since is None and 2 * interval <= self.timing.ping_timeout
@@ -232,15 +237,18 @@ class Path:
         return due if due - now >= interval / 4 else due + interval
 
     def is_due_soon(self, now: float) -> bool:
-        """Return True if the next ping is due within one interval and the last one is at least half an interval old."""
+        """Return True if the next ping may be sent early.
+
+        It must be due within one ping interval, and at least half an interval must have passed since the last ping.
+        """
         interval = self.timing.ping_interval
         return now < self._next_ping <= now + interval and now - self._ping_sent_at >= interval / 2
 
     def align_pings(self, now: float) -> None:
-        """Align this path's ping schedule with a peer that is pinging now. A ping that is due soon is sent at once.
+        """Align this path's ping schedule with that of a peer whose ping has just arrived.
 
-        The schedule lags slightly behind the peer's. The node that pinged first therefore stays first, and the other
-        nodes wake only once per interval.
+        A ping that is due soon is sent at once. The new schedule runs slightly behind the peer's, so the peer's ping
+        always arrives first. This node can then answer it and send its own pings in a single wake-up per interval.
         """
         self._phase = (now / self.timing.ping_interval + _TICK_LAG) % 1.0
         if self.is_due_soon(now):
@@ -263,7 +271,7 @@ class Path:
     # ---- sending
 
     def is_receiving(self, now: float) -> bool:
-        """Return True if the peer's last ping is no older than two intervals plus the timeout."""
+        """Return True if a ping from the peer has arrived within the last ping_timeout + 2 * ping_interval."""
         return now - self.ping_received_at <= self.timing.ping_timeout + 2 * self.timing.ping_interval
 
     def make_ping(self, address: Address, now: float) -> Ping:
@@ -284,10 +292,10 @@ class Path:
         return Ping(number, self.is_receiving(now), has_counters=True, opens_trains=True)
 
     def next_handshake_address(self) -> Address:
-        """Return the address for the next handshake.
+        """Return the address to which the next handshake should be sent.
 
-        While the path is down, calls alternate between the current and the configured address. A peer without a session
-        answers no pings, so only a handshake can find it at the configured address.
+        While the path is down, the result alternates between the last used address and the configured one, in case the
+        peer has moved. Pings cannot detect such a move at that point, because they need an established session.
         """
         if self.up or self.configured == self.address:
             return self.address
@@ -326,7 +334,7 @@ class Path:
 
     @property
     def is_lossy(self) -> bool:
-        """True if the path loses many packets, but not all. Such a path may be up or down at any moment."""
+        """True if the path loses many packets but not all of them, whether it is currently up or down."""
         if self.quality.grade is Grade.CLEAN or self.disabled is not None or self._peer_stopped:
             return False
         return self.up or self._ping_sent_at - self.answered_ping_at <= _OUTAGE * self.timing.ping_timeout
@@ -360,9 +368,10 @@ class Path:
         self._try_up(now)
 
     def on_pong(self, number: int, now: float) -> float | None:
-        """Handle an authentic pong for ping `number`.
+        """Handle the authenticated reply to ping `number`.
 
-        Return the ping's send time, or None if the pong proves nothing.
+        Return the time at which the ping was sent. Return None if the reply is unexpected or late, or if the path is
+        disabled.
         """
         sent = self._in_flight.pop(number, None)
         if sent is None or self.disabled is not None:
@@ -405,10 +414,10 @@ class Path:
     def on_refused(self, reason: PathReason, sure: bool, now: float) -> bool:
         """Handle a socket error: the peer's address refuses datagrams or is unreachable.
 
-        sure: the local kernel has no route. Otherwise the error comes from an ICMP message, which anyone can forge, so
-              a ping checks it.
+        sure: True if the local kernel has no route. False if the error comes from an ICMP message, which anyone can
+              forge. Such an error is verified with a ping.
 
-        Return True if a ping to check the refusal is due now.
+        Return True if that verification ping should be sent now.
         """
         if self.disabled is not None:
             return False
@@ -437,8 +446,8 @@ class Path:
     def on_too_big(self, limit: int, sure: bool, now: float) -> None:
         """Handle a report that IP packets larger than `limit` bytes do not get through.
 
-        sure: the report comes from the local kernel. An ICMP message only triggers a probe, and no more often than the
-              path MTU is probed anyway, so forged messages cannot cause a flood.
+        sure: True if the report comes from the local kernel, False if it comes from an ICMP message. ICMP messages can
+              be forged, so they only trigger a probe, and these probes are rate-limited.
         """
         if not sure:
             if now - self._mtu_questioned_at < _PROBE_INTERVAL:
@@ -449,7 +458,10 @@ class Path:
             self.ping_now(now)
 
     def on_large_datagram(self, size: int, now: float) -> bool:
-        """Record a sent datagram larger than `mtu.safe_payload`. Return True if the next ping was moved earlier."""
+        """Record that a datagram larger than `mtu.safe_payload` was sent, which may trigger an MTU probe.
+
+        Return True if the next ping was brought forward so that the probe can be sent with it.
+        """
         if not self.mtu.on_datagram_sent(size) or not self.up:
             return False
         sooner = max(now, self._ping_sent_at + self._probe_interval())  # the next regular ping may be too late
@@ -459,7 +471,10 @@ class Path:
         return True
 
     def due_probes(self, now: float) -> list[int]:
-        """Return the IP packet sizes to probe along with the ping sent now. Overdue probes may reduce the path MTU."""
+        """Return the IP packet sizes of the MTU probes to send along with the current ping.
+
+        This also evaluates unacknowledged probes, which may lower the path MTU.
+        """
         if not self.up:
             return []
         size, blocked = self.mtu.size, self.mtu.blocked
@@ -471,7 +486,7 @@ class Path:
         return sizes
 
     def is_train_due(self, now: float) -> bool:
-        """Return True if a probe train should be sent along with the ping sent now."""
+        """Return True if the current ping should be accompanied by a batch of probes (see trains.py)."""
         return self.up and self.trains.is_due(now, self._probe_timeout(), self.answered_ping_at)
 
     def _probe_timeout(self) -> float:
@@ -552,7 +567,8 @@ class Path:
     def configure(self, name: str, timing: LinkConfig, address: Address, cap: int, now: float) -> None:
         """Apply new settings without a restart.
 
-        A new address is used at once if the path is down, otherwise as soon as it answers a ping.
+        If the path is down, a new address takes effect immediately. Otherwise, it takes effect once the peer has
+        answered a ping at that address.
         """
         self.name = name
         if timing.ping_interval != self.timing.ping_interval:

@@ -1,13 +1,13 @@
 """Selects the paths that carry data to a peer, according to link_mode.
 
-passive   Data uses one path: the one with the highest priority number, then the lowest link number. Data moves back to
-          a better path once that path's hold-down time has passed.
+passive   Data uses the path with the highest priority; ties go to the lowest link number. After a failover, data
+          returns to the preferred path once that path's hold-down time has passed.
 active    Each datagram is sent on every path that is up.
 rr        Datagrams are sent round-robin on the paths whose hold-down time has passed.
 
-A path that passes only small packets counts as up only if the peer has no better one. In passive and rr mode, a lossy
-path (quality.py) carries data only if all others are at least as lossy. Active mode uses lossy paths too, because the
-extra copies do no harm.
+A path that carries only small packets is used only if there is no better path to the peer. In passive and rr mode, a
+lossy path (quality.py) carries data only if all others are at least as lossy. Active mode uses lossy paths too, because
+the extra copies do no harm.
 """
 
 from __future__ import annotations
@@ -65,8 +65,7 @@ class Peer:
         return [current] if current is not None else []
 
     def route(self, redundant: bool) -> list[Route]:
-        """Return the routes for one datagram, or an empty list while no path is up. The caller must not modify the
-        list."""
+        """Return the routes for the next datagram, or [] if no path is up. The caller must not modify the list."""
         if redundant:
             return self._all_routes
         if self.mode == "rr" and len(self._routes) > 1:

@@ -1,13 +1,13 @@
 """Measures the latency, jitter and loss of a path from its pings.
 
 Latency is the round-trip time, smoothed with a gain of 1/8 like TCP's SRTT. The 99th percentile covers the last 100
-round trips. Jitter follows RFC 3550, section 6.4.1 (gain 1/16), applied to round trips. Loss is the share of the last
-100 pings that were not answered in time. It is reset whenever the path comes up, because unanswered pings to a stopped
-node prove nothing about the network.
+round trips. Jitter follows RFC 3550, section 6.4.1 (gain 1/16), applied to round trips. Loss is the fraction of the
+last 100 pings that were not answered in time. It is reset whenever the path comes up, because pings to a stopped node
+are lost even on a perfect network.
 
-A very lossy path keeps going down and up, which keeps resetting its loss rate. A path is therefore graded by its *gaps*
-instead: answered pings that directly follow an unanswered one. With random losses, the share of gaps equals the loss
-rate. An outage is only one gap, however long it lasts.
+A very lossy path flaps, which keeps resetting its loss rate. The quality of a path is therefore rated by counting
+*gaps* instead. A gap is a run of unanswered pings that ends with an answered one. With random loss, the number of gaps
+per answered ping equals the loss rate. An outage counts as only one gap, however long it lasts.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ class Quality:
         self.grade = Grade.CLEAN
 
     def record_answer(self, rtt: float, after_gap: bool = False) -> None:
-        """Record a ping that was answered after `rtt` seconds. after_gap: the ping before it was lost."""
+        """Record a ping that was answered after `rtt` seconds.
+
+        after_gap: True if the previous ping was lost.
+        """
         if self.latency is None or self.jitter is None:
             self.latency, self.jitter = rtt, 0.0
         else:
@@ -86,7 +89,8 @@ class Quality:
     def loss(self) -> float:
         """The loss rate (0..1) of the last 100 pings since the path came up; 0 before the first ping.
 
-        For a lossy path, the result is at least the share of answered pings that followed a lost one.
+        A lossy path often flaps, which resets that rate. For such a path, a second estimate is computed: the fraction
+        of answered pings that directly followed a lost one. The higher of the two values is returned.
         """
         since_up = self._history.bit_count() / self._recorded if self._recorded else 0.0
         return max(since_up, (self._gaps & _MASK).bit_count() / _SAMPLES) if self.grade else since_up

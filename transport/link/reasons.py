@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class PathCode(StrEnum):
-    """The kind of trouble on a path. `clusterctl link list --json` shows these values, so they never change."""
+    """The kind of problem on a path. Keep these values stable: `clusterctl link list --json` prints them."""
 
     SILENT = "silent"
     ONE_WAY = "one_way"  # the peer's packets arrive, but it receives none
@@ -22,7 +22,10 @@ class PathCode(StrEnum):
 
 
 class PathReason(NamedTuple):
-    """Why a path is down or impaired. `text` contains no duration, so it stays true while the problem lasts."""
+    """The reason why a path is down or impaired.
+
+    `text` never mentions a duration, so it does not need to be updated while the problem lasts.
+    """
 
     code: PathCode
     text: str

@@ -1,20 +1,20 @@
-"""Detects when a virtual machine was restored from a memory snapshot, by comparing ping counters with each peer.
+"""Detects that a virtual machine was restored from a memory snapshot, by comparing ping counters with each peer.
 
-A restored machine resumes in the middle of its work. Unless the hypervisor reports the restore, nothing on the machine
-reveals it, because the clocks were set back too. Only its peers have evidence. Every sender therefore numbers its
-pings, and each side reports the highest number it has received. If a peer reports a number that this process has not
-reached yet, the process sent that ping before it was restored.
+A restored machine resumes exactly where the snapshot was taken, and even its clocks are set back. Unless the hypervisor
+reports the restore, only the machine's peers have evidence of it. Each node therefore numbers its pings, and each peer
+reports back the highest number it has received. If a peer reports a number that this process has not reached yet, the
+process must have sent that ping before it was restored.
 
-A ping has no spare room, but its id can be any number. The upper half of the id is the number of the ping on this path,
-starting at 1. The lower half carries one of three values, depending on that number:
+The ping format has no spare field, so this information is encoded in the 64-bit ping id. The upper half is the ping's
+sequence number on this path, starting at 1. The lower half carries one of three values, depending on that number:
 
     number mod 4 = 0, 1   a random tag that identifies this path in the sending process
-    number mod 4 = 2      the last tag received from the other end; 0 if none was received
-    number mod 4 = 3      the highest number received with that tag
+    number mod 4 = 2      the last tag received from the peer; 0 if none was received
+    number mod 4 = 3      the highest sequence number of any ping received with that tag
 
-Only pings that carry a tag update the highest received number. The last two values form a report, which counts only if
-they arrive in consecutive pings. Lost, late or reordered pings therefore never cause a false detection. The pings are
-authentic, because they travel inside the session.
+Only pings that carry a tag update the highest received number. The values in the last two rows are evaluated together,
+and only if they arrive in consecutive pings. Lost, late or reordered pings therefore never cause a false alarm. Pings
+cannot be forged, because they are sent inside the session.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class RestoreDetector:
         self._tag_matched_at = -1  # the number of the peer's last ping that reported this node's tag
 
     def next_ping_id(self) -> int:
-        """Return the id of the next ping. It contains a new number and the next value to report."""
+        """Return the id of the next ping, which combines its sequence number with a value for the peer to check."""
         self.highest_sent += 1
         turn = self.highest_sent & 3
         if turn < 2:
@@ -52,7 +52,10 @@ class RestoreDetector:
         return self.highest_sent << WORD_BITS | word
 
     def receive_ping_id(self, ping: int) -> bool:
-        """Process the id of a peer's ping. Return True if it reports a number that this process has never sent."""
+        """Process the id of a ping from the peer.
+
+        Return True if the peer reports having received a ping that this process has not sent yet.
+        """
         number, word = ping >> WORD_BITS, ping & _WORD
         turn = number & 3
         if turn < 2:

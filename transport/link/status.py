@@ -12,18 +12,18 @@ from transport.link.reasons import LOSSY, SINGLE, PathCode, PathReason
 
 @dataclass(frozen=True, slots=True)
 class PathRow:
-    """A path as `clusterctl link list` shows it.
+    """The status of a path, as shown by `clusterctl link list`.
 
     local, remote: "IP:PORT", or "[IP]:PORT" for IPv6; local is None if this node has no address on the link.
     state:         up, down or disabled.
-    active:        the path currently carries data.
-    latency_s:     smoothed round-trip time; None before the first pong.
-    latency_p99_s: 99th percentile of the last 100 round trips; None before the first pong.
-    loss:          loss rate (0..1) of the last 100 pings.
-    mtu:           IP packet size.
-    since:         when the state began, on the caller's clock.
-    reason:        why the path is not up, or why it is up but carries data slowly or not at all; None if all is well.
-    code:          the kind of that reason.
+    active:        True if the path currently carries data.
+    latency_s:     the smoothed round-trip time; None before the first pong.
+    latency_p99_s: the 99th percentile of the last 100 round trips; None before the first pong.
+    loss:          the loss rate (0..1) of the last 100 pings.
+    mtu:           the path MTU, as an IP packet size.
+    since:         when the path entered this state, on the caller's clock.
+    reason:        why the path is down, disabled or impaired; None if it is healthy.
+    code:          the machine-readable form of `reason`.
     """
 
     peer: NodeId

@@ -1,20 +1,21 @@
-"""Checks that trains of datagrams get through a path.
+"""Detects packet filters that drop trains of datagrams.
 
-A train consists of datagrams of equal size that are passed to the kernel in one call (GSO). Firewalls on both hosts see
-it as one long packet. A rule that drops long packets therefore drops all data, although pings and path MTU probes get
-through, because those are sent one by one.
+A train is a batch of equally sized datagrams that is passed to the kernel in one system call (GSO). Firewalls on both
+hosts treat it as one long packet. A rule that drops long packets therefore drops all data. Pings and path MTU probes
+still get through, because they are sent one by one.
 
-The kernel also merges received datagrams into trains (GRO), before the packet filter of this host sees them. Merging is
-turned off for a while if this node had to request most messages again. Random losses of a few percent do not turn it
-off.
+The receiving kernel also merges datagrams into trains (GRO) before they reach its packet filter. This node turns GRO
+off for a while if it has had to request retransmission of most messages. Random loss of a few percent is not enough to
+trigger this.
 
-A check costs nothing while no data is lost. It starts when a peer has missed several bursts (transport/bursts.py), and
-at least half of those sent. Probes are then sent as a train that is as long as the last lost burst. If three such
-trains in a row are lost, the path sends its datagrams one by one. After RETRY_INTERVAL seconds, trains are tried again.
-If a train does arrive, the losses have another cause, and further checks of the path back off exponentially.
+A path is checked only after data has been lost. The peer must have missed several bursts of messages
+(transport/bursts.py), amounting to at least half of those sent. The check sends a train of probes that is as long as
+the last lost burst. If three such trains in a row are lost, the path switches to sending datagrams one by one. Trains
+are tried again after RETRY_INTERVAL seconds. If a train does arrive, the losses have another cause, and further checks
+of the path back off exponentially.
 
-One path is checked at a time. Once a path is found to drop trains, other paths that lose bursts are assumed to drop
-trains too, until they are checked.
+One path is checked at a time. Once a path is found to drop trains, the same is assumed of all other paths that lose
+bursts, until they have been checked.
 """
 
 from __future__ import annotations
@@ -60,20 +61,23 @@ def cut_train(train: bytes, segment: int) -> list[bytes]:
 
 
 def is_one_call(train: bytes, segment: int) -> bool:
-    """Return True if the kernel accepts these datagrams in one call (see `cut_train`)."""
+    """Return True if `train` is small enough to send in one system call, as datagrams of `segment` bytes."""
     return len(train) <= min(MAX_BYTES, MAX_DATAGRAMS * segment)
 
 
 def train_length(size: int, payload: int) -> int:
-    """Return the number of datagrams of `payload` bytes that a train needs to be as long as a burst of `size` bytes.
+    """Return how many datagrams of `payload` bytes are needed to imitate a burst of `size` bytes.
 
-    The result is 1 if two such datagrams are too long for a train.
+    The result is limited to what one system call can send, and is at least 1.
     """
     return max(1, min(size // payload + 2, MAX_DATAGRAMS, MAX_BYTES // payload))
 
 
 class TrainCheck:
-    """Tracks whether trains get through one path. They are assumed to get through until bursts are lost."""
+    """Tracks whether a path delivers trains: batches of datagrams that are sent in one system call (GSO).
+
+    Trains are assumed to get through until data is lost on the path.
+    """
 
     __slots__ = (
         "_due",
@@ -107,15 +111,15 @@ class TrainCheck:
         return self._sent_at is not None or self._misses > 0
 
     def restart(self) -> None:
-        """Assume that trains get through, because the route or the size of the datagrams has changed."""
+        """Discard earlier results and assume that trains get through. Call this when the route or the MTU changes."""
         self.passing, self._due = True, False
         self._next_at, self._sent_at, self._misses = -inf, None, 0
 
     def on_bursts_lost(self, sent: int, lost: int, size: int, now: float) -> None:
-        """Request a check if most bursts are lost and the last check is old enough.
+        """Schedule a check of this path if at least half of the recent bursts were lost and no check ran recently.
 
-        sent, lost: how many bursts were sent so far, and how many of them did not arrive.
-        size:       bytes in the last lost one.
+        sent, lost: the total numbers of multicast bursts that were sent and lost (transport/bursts.py).
+        size:       the size of the last lost burst, in bytes.
         """
         if lost - self._lost < _LOST_BURSTS:
             return
@@ -125,10 +129,10 @@ class TrainCheck:
             self._due, self.size = True, size
 
     def is_due(self, now: float, wait: float, answered: float) -> bool:
-        """Return True if a probe train should be sent now. First check whether the last one was lost.
+        """Check whether the last batch of probes was lost, and return True if another should be sent now.
 
-        wait:     seconds after which an answer counts as missing.
-        answered: send time of the newest ping that was answered.
+        wait:     how many seconds to wait for an answer.
+        answered: the time at which the newest answered ping was sent.
         """
         if not self.passing and now >= self._next_at:
             self._due = True
@@ -148,7 +152,7 @@ class TrainCheck:
             self._finish(False, now)
 
     def on_sent(self, first: int, now: float) -> None:
-        """Record that a probe train is being sent. first: the number of its first probe."""
+        """Record that a batch of probes is being sent. `first` is the number of its first probe."""
         self._first, self._sent_at, self.tested_at = first, now, now
 
     def on_acked(self, number: int, now: float) -> None:
@@ -178,10 +182,10 @@ class MergeCheck:
         self._retry_at = -inf  # when merging was or will be turned on again
 
     def update(self, requested: int, received: int, now: float) -> bool:
-        """Update `merging`. Return True if it has changed.
+        """Turn `merging` off during heavy loss, and on again after a pause. Return True if it has changed.
 
-        requested: how many messages this node has requested again so far.
-        received:  how many it has received so far, including those.
+        requested: the total number of retransmissions that this node has requested.
+        received:  the total number of messages that it has received, including retransmissions.
         """
         before, self.requested = self.requested, requested
         if not self.merging and now >= self._retry_at:

@@ -1,7 +1,7 @@
-"""Answers the measurement requests of one network check, each only once.
+"""Answers the measurement requests that belong to one network check.
 
-Requests duplicated by the network or replayed by an attacker are counted but not answered, so they cannot trigger extra
-answers. Memory is bounded by the maximum number of runs.
+Each request is answered only once. Copies made by the network or replayed by an attacker are counted but ignored.
+Memory use is bounded, because at most MAX_RUNS path measurements are tracked.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ MAX_RUNS = 512
 
 @dataclass(slots=True)
 class RequestRun:
-    """The requests received in one run.
+    """Statistics on the requests received while another host measures one path.
 
-    source:   where the first request came from.
-    received: how many different COUNT requests were received.
-    highest:  the highest number of a received COUNT request, plus one.
-    largest:  UDP payload of the largest request, in bytes.
+    source:   the address that sent the first request.
+    received: the number of distinct COUNT requests received. These small requests measure latency and loss.
+    highest:  the highest sequence number among those requests, plus one.
+    largest:  the UDP payload size of the largest request, in bytes.
     last:     when the latest request arrived.
     """
 
@@ -39,9 +39,9 @@ class RequestRun:
 
 
 class Listener:
-    """Answers the requests signed with one secret.
+    """Answers the measurement requests that are signed with a given secret.
 
-    until: when the check ends.
+    until: the time at which the listener expires.
     """
 
     def __init__(self, secret: Secret, until: float) -> None:
@@ -51,9 +51,12 @@ class Listener:
         self.ignored = 0
 
     def answer_request(self, request: Probe, length: int, link: LinkId, source: Address, now: float) -> list[bytes]:
-        """Return the datagrams to send back to `source` now, in one call. Return [] if there are none.
+        """Return the answers to a measurement request, or [] if there is nothing to send yet.
 
-        request: `length` bytes long, with a signature that has already been checked.
+        The caller must send them to `source` in one system call.
+
+        request: the decoded request. Its signature must already have been verified.
+        length:  the size of the request, in bytes.
         """
         run = self.runs.get(request.run)
         if request.kind not in (COUNT, SIZE) or (run is None and len(self.runs) >= MAX_RUNS):
@@ -77,7 +80,7 @@ class Listener:
         return self._add_to_train(run, request, data) if in_train else [data]
 
     def _add_to_train(self, run: RequestRun, request: Probe, answer: bytes) -> list[bytes]:
-        """Buffer an answer. Return the whole train of answers once it is complete, otherwise []."""
+        """Buffer an answer that must be sent as part of a batch. Return the batch once it is complete, else []."""
         if request.received <= 1 or sum(map(len, run.train)) + len(answer) > MAX_BYTES:
             run.train = []
         run.train.append(answer)

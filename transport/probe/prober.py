@@ -1,10 +1,13 @@
-"""Measures one path in both directions.
+"""Measures one path in both directions, in three phases.
 
-The prober first sends many small requests, 20 ms apart. Each answer reports how many requests had arrived at the other
-end, and how many had been sent by then. The difference was lost on the outbound path; missing answers were lost on the
-return path. The prober then finds the largest datagram that passes, first on the outbound path. An answer is never
-larger than its request (wire.py), so the return path is measured only up to the size that passes on the outbound path.
-Finally, the prober tests whether trains of such datagrams pass (train_test.py).
+First, the prober measures latency and loss with many small requests, sent 20 ms apart. Each answer reports how many
+requests have arrived, and how many should have arrived according to their sequence numbers. The difference is the
+outbound loss. Missing answers show the loss on the return path.
+
+Second, the prober finds the largest datagram that gets through, starting with the outbound direction. An answer is
+never larger than its request (wire.py), so the return path can only be measured up to the outbound limit.
+
+Third, the prober tests whether batches of such datagrams get through (train_test.py).
 
 Answers are identified by their signature, so they may come from any address of the other host.
 """
@@ -52,13 +55,13 @@ class ProbePath:
 
 @dataclass(frozen=True, slots=True)
 class PathMeasurement:
-    """The result of a measurement. None means unknown, because nothing came back.
+    """The result of measuring a path. A field is None if no answers arrived to determine it.
 
     latency, latency_max:      the median and the longest round trip, in seconds.
     jitter:                    the jitter of the round trips, in seconds.
     loss_there, loss_back:     the loss rate in each direction, 0..1.
-    mtu_there, mtu_back:       the largest IP packet size that passes in each direction, in bytes.
-    trains_there, trains_back: whether trains of datagrams pass in each direction.
+    mtu_there, mtu_back:       the largest IP packet size that gets through in each direction, in bytes.
+    trains_there, trains_back: whether datagrams sent as a batch (GSO) get through in each direction.
     refused:                   why the network or the other host refused the datagrams; "" if neither did.
     """
 
@@ -77,7 +80,10 @@ class PathMeasurement:
 
 
 class Prober:
-    """Measures the latency and loss of one path for `seconds` (at most MAX_SECONDS), then its MTU and trains."""
+    """Measures one path: first its latency and loss, then its MTU, and finally whether batched datagrams get through.
+
+    seconds: how long to measure latency and loss; at most MAX_SECONDS.
+    """
 
     def __init__(self, way: ProbePath, secret: Secret, run: int, seconds: float, now: float) -> None:
         self.way = way
@@ -104,7 +110,10 @@ class Prober:
         self._refused = reason
 
     def receive(self, answer: Probe, length: int, now: float) -> None:
-        """Process an answer of `length` bytes to one of this run's requests. Its signature has been checked."""
+        """Process an answer to one of this prober's requests.
+
+        The answer is `length` bytes long, and its signature must already have been verified.
+        """
         if answer.kind == COUNT_ANSWER:
             asked_at = self._unanswered.pop(answer.number, None)
             if asked_at is None:
@@ -128,7 +137,7 @@ class Prober:
                 self.due = now
 
     def handle_timeout(self, now: float) -> list[list[bytes]]:
-        """Return the datagrams to send now. Each list of several datagrams is a train."""
+        """Return the datagrams to send now, as a list of batches. Each batch must be sent in one system call."""
         if self.done or now < self.due:
             return []
         if self._sizes_there is None:
@@ -153,7 +162,7 @@ class Prober:
         return [[self._make_request(SIZE, size, SMALL if self._sizes_back is None else size)] for size in sizes]
 
     def _next_train(self, now: float) -> list[list[bytes]]:
-        """Return the datagrams of the next train test, or end the measurement."""
+        """Return the datagrams for the next round of the batch test (train_test.py), or end the measurement."""
         if self._trains and not self._trains[-1].is_done:
             self._trains[-1].end_round()
         searches = self._sizes_there, self._sizes_back
@@ -199,7 +208,7 @@ class Prober:
 
     @property
     def _count_finished(self) -> bool:
-        """True once the last planned request, or a later one, has been answered."""
+        """True once the latency and loss test is over: its last planned request, or a later one, has been answered."""
         return self._newest >= self._count - 1
 
     @property
@@ -225,7 +234,8 @@ class Prober:
     def _make_request(self, kind: int, length: int, wanted: int, position: int = 0, train: int = 0) -> bytes:
         """Return a request of `length` bytes that asks for an answer of `wanted` bytes.
 
-        position, train: the answer's position in a train, and the train's length; 0 if the answer is sent on its own.
+        position: the answer's position in a batch of answers; 0 if the answer is to be sent on its own.
+        train:    the number of answers in that batch; 0 if there is no batch.
         """
         number, self._numbers = self._numbers, self._numbers + 1
         request = Probe(kind, wanted, self.secret.check_id, self.run, number, position, train)

@@ -1,8 +1,11 @@
-"""Runs this node's network measurements and answers requests from other nodes.
+"""Runs this node's network measurements and answers measurement requests from other nodes.
 
-This is a core as described in transport/core.py. The shell (clusterd/netcheck/probing.py) passes it the datagrams whose
-first byte is FIRST_BYTE. The core answers requests for at most MAX_LISTENERS secrets at a time. Apart from that, it
-keeps state only for the paths that this node measures. A datagram from an unknown sender costs only one lookup.
+This is a core as described in transport/core.py. clusterd/netcheck/probing.py does the I/O, and passes in all datagrams
+that begin with FIRST_BYTE.
+
+Each network check signs its requests with a shared secret. The service answers at most MAX_LISTENERS checks at a time.
+Apart from that, it keeps state only for the paths that this node measures. A datagram from an unknown sender is
+rejected after a single lookup.
 """
 
 from __future__ import annotations
@@ -45,8 +48,12 @@ class ProbeService:
         return bool(self._listeners or self._probers)
 
     def start_listener(self, secret: bytes, until: float) -> Listener:
-        """Answer requests signed with `secret` until the time `until`. A second call changes the end time. Raises
-        QueueFull."""
+        """Start answering requests that are signed with `secret`, and return the listener.
+
+        until: the time at which to stop. Calling this method again with the same secret updates that time.
+
+        Raises QueueFull if MAX_LISTENERS listeners are already active.
+        """
         known = Secret(secret)
         listener = self._listeners.get(known.check_id)
         if listener is None:

@@ -1,8 +1,9 @@
-"""Finds the largest datagram that passes, by trying several sizes in each round.
+"""Finds the largest datagram that gets through a path, by trying several sizes in each round.
 
-A size counts as too large if its datagram failed repeatedly while a smaller one passed. Each round therefore includes a
-size that is known to pass. A round without any answer does not count, because the other host may just be busy. If sizes
-up to 1500 bytes are possible, a path MTU of 1400 bytes is determined exactly in 12 rounds.
+A size counts as too large if it is lost repeatedly while a smaller datagram arrives. Each round therefore includes a
+size that is known to work. A round without any answer is ignored, because the other host may just be busy.
+
+For example, with an upper limit of 1500 bytes, it takes 12 rounds to find a path MTU of exactly 1400 bytes.
 """
 
 from __future__ import annotations
@@ -16,10 +17,10 @@ MAX_UNANSWERED = 6
 
 
 class SizeSearch:
-    """Searches for the largest size that passes.
+    """Searches for the largest datagram size that gets through a path.
 
-    largest_passed:   the largest size known to pass.
-    largest_possible: the largest size that may still pass.
+    largest_passed:   the largest size known to get through.
+    largest_possible: the largest size that has not been ruled out.
 
     Invariant between calls: largest_passed <= largest_possible.
     """
@@ -43,7 +44,7 @@ class SizeSearch:
 
     @property
     def result(self) -> int | None:
-        """The largest size that passes, or None if it is unknown."""
+        """The largest datagram size that gets through, or None if it is unknown."""
         return None if self.is_silent else self.largest_passed
 
     @property
@@ -52,9 +53,9 @@ class SizeSearch:
         return 1 << max(0, self._unanswered - 1)
 
     def next_sizes(self) -> list[int]:
-        """Return the sizes to try now, or [] when the search is done.
+        """Return the datagram sizes to try in the next round, or [] when the search is finished.
 
-        Call this once the answers to the previous round are due.
+        Call this once the timeout for the previous round's answers has expired.
         """
         if self.is_done:
             return []
@@ -77,7 +78,7 @@ class SizeSearch:
         return [self.largest_passed, *left, self.largest_passed]
 
     def on_passed(self, size: int) -> None:
-        """Record that a datagram of this size arrived, possibly after that size had been ruled out."""
+        """Record that a datagram of `size` bytes arrived. If that size had been ruled out, widen the search again."""
         self._unanswered = 0
         if size > self.largest_possible:
             self.largest_possible = self._upper_limit

@@ -1,7 +1,8 @@
-"""Tests whether trains of datagrams get through, because data is sent in trains (see transport/link/trains.py).
+"""Tests whether a path delivers trains: batches of datagrams sent in one system call (transport/link/trains.py).
 
-Each round sends a train and then a single datagram of the same size. If only the single datagram is answered in several
-rounds, the path drops trains. A round without any answer does not count, because the other host may just be busy.
+This matters because cluster data is sent in trains. Each round sends a train, followed by a single datagram of the
+same size as those in the train. If only the single datagram is answered in several rounds, the path drops trains. A
+round without any answer is ignored, because the other host may just be busy.
 
 To test the return path, the other host sends its answers as a train. Older versions answer one by one, which leaves the
 result for the return path unknown.
@@ -19,12 +20,12 @@ filters, but does not fill the buffers of a slow network."""
 
 
 class TrainTest:
-    """Tests whether trains of datagrams get through in one direction of a path.
+    """Tests whether trains (datagrams sent as a batch) get through in one direction of a path.
 
-    payload: UDP payload size of each datagram, in bytes.
-    first:   the number of the first request of this test.
-    tries:   the number of lost trains after which the test has failed.
-    back:    True for the return path.
+    payload: the UDP payload size of each datagram, in bytes.
+    first:   the sequence number of this test's first request.
+    tries:   how many trains must be lost for the test to fail.
+    back:    True to test the return path.
     """
 
     def __init__(self, payload: int, first: int, tries: int, back: bool) -> None:
@@ -47,12 +48,15 @@ class TrainTest:
         return 1 << self._unanswered
 
     def start_round(self, single: int) -> None:
-        """Start a round. single: the number of the request that is sent on its own."""
+        """Start a round of the test.
+
+        single: the sequence number of the request that is sent on its own, for comparison with the batch.
+        """
         self._singles.add(single)
         self._single_answered = False
 
     def end_round(self) -> None:
-        """Evaluate the last round. Call this once its answers are due."""
+        """Evaluate the current round of the test. Call this once the timeout for its answers has expired."""
         if self._single_answered:
             self._lost += 1
             self._unanswered = 0
@@ -63,7 +67,10 @@ class TrainTest:
         self.is_done |= self.passed is False or self._unanswered >= MAX_UNANSWERED
 
     def on_answer(self, kind: int, number: int) -> None:
-        """Handle the answer to request `number`. kind: SIZE_ANSWER or TRAIN_ANSWER."""
+        """Handle the answer to the request with sequence number `number`.
+
+        kind: TRAIN_ANSWER if the answer was sent as part of a batch, otherwise SIZE_ANSWER.
+        """
         if self.is_done or number < self._first:
             return
         if number in self._singles:

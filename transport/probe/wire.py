@@ -1,8 +1,9 @@
-"""Encodes the datagrams that measure a network: requests, and answers that are never larger than their request.
+"""Encodes the requests and answers that are used to measure a network.
 
-They use the cluster's ports, and their first byte differs from that of every other datagram. Both ends of a check share
-a secret, and nobody else gets an answer. The content is not confidential, so it is signed (HMAC-SHA256, the first 16
-bytes) but not encrypted. docs/internals/link-protocol.md describes the format.
+These datagrams use the cluster's ports, and a unique first byte distinguishes them from cluster traffic. An answer is
+never larger than its request. The two hosts share a secret, and only requests signed with that secret are answered.
+The signature is the first 16 bytes of an HMAC-SHA256. The content is not confidential, so it is not encrypted.
+docs/internals/link-protocol.md describes the format.
 """
 
 from __future__ import annotations
@@ -32,17 +33,19 @@ MAX_NUMBER = 8192
 
 @dataclass(slots=True)
 class Probe:
-    """A request or an answer.
+    """A network measurement request or its answer.
 
-    kind:     COUNT, COUNT_ANSWER, SIZE, SIZE_ANSWER or TRAIN_ANSWER.
-    size:     in a request, the size of the requested answer; in an answer, the size of the request as it arrived.
+    kind:     COUNT (measures latency and loss), SIZE (tests a datagram size), or one of their answers: COUNT_ANSWER,
+              SIZE_ANSWER or TRAIN_ANSWER.
+    size:     in a request, the desired size of the answer; in an answer, the size of the request as it arrived.
     check:    identifies the secret that the datagram is signed with.
-    run:      a random number for each path and check.
-    number:   the number of the request, counting from 0; an answer has the same number.
-    received: in an answer, how many COUNT requests of this run have arrived. In a SIZE request whose answer belongs to
-              a train, its place in the train, from 1. 0 in other requests.
-    highest:  in an answer, the highest number of those COUNT requests plus one. In a SIZE request whose answer belongs
-              to a train, the length of the train. 0 in other requests.
+    run:      a random number that identifies one measurement of one path.
+    number:   the sequence number of the request, starting at 0. The answer repeats it.
+    received: in an answer, how many COUNT requests of this run have arrived.
+    highest:  in an answer, the highest sequence number of those COUNT requests, plus one.
+
+    In requests, `received` and `highest` are normally 0. A SIZE request can use them to ask for a batch of answers.
+    `received` is then the answer's position in the batch, starting at 1, and `highest` is the length of the batch.
     """
 
     kind: int
@@ -54,9 +57,9 @@ class Probe:
     highest: int = 0
 
     def encode(self, length: int = 0) -> bytes:
-        """Return the datagram without its signature.
+        """Return the encoded datagram without its signature.
 
-        Once signed, the datagram is `length` bytes long, or SMALLEST bytes if `length` is smaller.
+        It is padded so that it will be `length` bytes long once signed. The minimum signed length is SMALLEST.
         """
         fields = (FIRST_BYTE, self.kind, self.size, self.check, self.run, self.number, self.received, self.highest)
         return _HEAD.pack(*fields).ljust(length - _SIGNATURE, b"\0")
@@ -73,7 +76,7 @@ class Probe:
 
 
 class Secret:
-    """The public identifier and the signing key derived from a secret. The secret must not be guessable."""
+    """The signing key and the public id that are derived from a shared secret. The secret must not be guessable."""
 
     __slots__ = ("_key", "check_id")
 

@@ -1,20 +1,21 @@
-"""Encodes the three handshake datagrams and limits the work that strangers can cause.
+"""Encodes the three handshake datagrams and limits the work that unauthenticated senders can cause.
 
-    HANDSHAKE_INIT       112 bytes   first Noise message with (incarnation, stamp); mac1, mac2
+    HANDSHAKE_INIT       112 bytes   the request ("init"): first Noise message with (incarnation, stamp); mac1, mac2
     HANDSHAKE_RESPONSE    84 bytes   second Noise message with (incarnation); mac1
-    COOKIE                56 bytes   a sealed cookie for the address that sent the init
+    COOKIE                56 bytes   an encrypted cookie for the address that sent the init
 
-docs/internals/security-protocol.md contains the byte tables. No answer is larger than the datagram it answers.
+The incarnation identifies the sending process, and the stamp is a counter that increases with each init.
+docs/internals/security-protocol.md contains the byte layouts. No reply is larger than the datagram it answers.
 
 mac1 is a keyed hash. Its key is derived from the cluster key and the *receiver's* identity, so only a holder of the
-cluster key can compute mac1. A junk datagram therefore costs only a hash, not a curve operation.
+cluster key can compute mac1. Rejecting a junk datagram therefore takes only a hash, not an elliptic curve operation.
 
-A replayed init costs one curve operation. Unless it comes from an unknown process, it fails the stamp check, is counted
-as replayed and is not answered.
+A replayed init does cost one curve operation. Its old stamp then identifies it as a replay, so it is counted and not
+answered. This check works only if the receiver already knows the sending process.
 
-Above `RATE_WITHOUT_COOKIE` handshakes per second, an init must also carry mac2. mac2 is computed with a cookie that was
-sent to the source address, which proves that the sender receives packets at that address. Each verified address has its
-own rate limit. WireGuard uses the same scheme (Donenfeld 2017, section 5.4.7).
+Above `RATE_WITHOUT_COOKIE` handshakes per second, an init must also carry mac2. This hash is computed with a cookie
+that was sent to the source address. It proves that the sender receives packets at that address. Each verified address
+has its own rate limit. WireGuard uses the same scheme (Donenfeld 2017, section 5.4.7).
 """
 
 from __future__ import annotations
@@ -74,21 +75,24 @@ COOKIE_LIFE = 120.0
 
 
 def prologue(generation: int, initiator: NodeId, responder: NodeId) -> bytes:
-    """Return the data both sides must agree on: protocol version, key generation, initiator, responder."""
+    """Return the Noise prologue, which must be identical on both sides of a handshake.
+
+    It contains the protocol version, the key generation, and the node ids of the initiator and the responder.
+    """
     return b"clusterd handshake" + struct.pack("!BQHH", VERSION, generation, initiator, responder)
 
 
 def encode_init_payload(incarnation: int, stamp: int) -> bytes:
-    """Encode the payload of an init.
+    """Encode the payload of a handshake request (HANDSHAKE_INIT).
 
     incarnation: identifies the sending process.
-    stamp:       increases with each init from this node, even after a restart.
+    stamp:       a counter that increases with each request from this node, even across restarts.
     """
     return _INIT_PAYLOAD.pack(incarnation, stamp)
 
 
 def decode_init_payload(payload: bytes) -> tuple[int, int]:
-    """Return (incarnation, stamp). Raises WireError if the size is wrong."""
+    """Decode the payload of a handshake request into (incarnation, stamp). Raises WireError if its size is wrong."""
     if len(payload) != _INIT_PAYLOAD.size:
         raise WireError(f"invalid handshake payload: {len(payload)} bytes")
     incarnation, stamp = _INIT_PAYLOAD.unpack(payload)
@@ -100,7 +104,7 @@ def encode_response_payload(incarnation: int) -> bytes:
 
 
 def decode_response_payload(payload: bytes) -> int:
-    """Return the incarnation. Raises WireError if the size is wrong."""
+    """Return the sender's incarnation from a handshake response payload. Raises WireError if its size is wrong."""
     if len(payload) != _RESPONSE_PAYLOAD.size:
         raise WireError(f"invalid handshake payload: {len(payload)} bytes")
     incarnation: int = _RESPONSE_PAYLOAD.unpack(payload)[0]
@@ -113,7 +117,7 @@ def _mac(key: bytes, data: bytes) -> bytes:
 
 @dataclass(slots=True)
 class Init:
-    """A decoded HANDSHAKE_INIT. Nothing in it is authenticated yet."""
+    """A decoded HANDSHAKE_INIT, the first message of a handshake. Its fields are not authenticated yet."""
 
     sender: NodeId
     sender_index: int
@@ -126,7 +130,10 @@ class Init:
 
     @classmethod
     def decode(cls, data: bytes) -> Init:
-        """Decode an init whose version and type have already been checked. Raises WireError if the size is wrong."""
+        """Decode a handshake request. Raises WireError if its size is wrong.
+
+        The caller must already have checked the version and type fields.
+        """
         if len(data) != INIT_SIZE:
             raise WireError(f"invalid handshake init: {len(data)} bytes")
         _, _, sender, index, generation = _INIT.unpack_from(data)
@@ -143,7 +150,7 @@ class Init:
         )
 
     def has_valid_mac1(self, key: ClusterKey, identity: bytes) -> bool:
-        """Return True if the sender holds `key` and addressed the init to this public identity."""
+        """Return True if mac1 proves that the sender has the cluster key `key` and addressed the node `identity`."""
         expected = _mac(_mac(key.mac_key, identity), self.covered1)
         return hmac.compare_digest(expected, self.mac1)
 
@@ -189,7 +196,7 @@ class Response:
     def has_valid_mac1(self, key: ClusterKey, identity: bytes) -> bool:
         """Return True if mac1 is valid (see Init.has_valid_mac1).
 
-        A forged response costs only hashing and does not disturb the handshake it refers to.
+        This check rejects a forged response with only a hash computation, and leaves the pending handshake intact.
         """
         return hmac.compare_digest(_mac(_mac(key.mac_key, identity), self.covered1), self.mac1)
 
@@ -197,16 +204,16 @@ class Response:
 def encode_response(
     sender: NodeId, index: int, receiver_index: int, key: ClusterKey, noise: bytes, receiver_identity: bytes
 ) -> bytes:
-    """Encode a HANDSHAKE_RESPONSE in answer to the init that carried `receiver_index`."""
+    """Encode a HANDSHAKE_RESPONSE. `receiver_index` identifies the request that it answers."""
     data = _RESPONSE.pack(VERSION, HANDSHAKE_RESPONSE, sender, index, receiver_index) + noise
     return data + _mac(_mac(key.mac_key, receiver_identity), data)
 
 
 def encode_cookie(sender: NodeId, identity: bytes, key: ClusterKey, init: Init, cookie: bytes, nonce: bytes) -> bytes:
-    """Encode a COOKIE in answer to an init.
+    """Encode a COOKIE datagram in reply to the handshake request `init`.
 
     identity: the public identity of this node.
-    nonce:    16 random bytes; the sealing key is derived from them and used once.
+    nonce:    16 random bytes, from which a single-use encryption key is derived.
     """
     head = _COOKIE.pack(VERSION, COOKIE, sender, init.sender_index)
     once = hmac.digest(_mac(key.cookie_key, identity), nonce, "sha256")
@@ -214,7 +221,10 @@ def encode_cookie(sender: NodeId, identity: bytes, key: ClusterKey, init: Init, 
 
 
 def decode_cookie_index(data: bytes) -> int:
-    """Return the index of the init that a COOKIE answers. Raises WireError if the size is wrong."""
+    """Return the index of the handshake request that a COOKIE datagram answers.
+
+    Raises WireError if the datagram has the wrong size.
+    """
     if len(data) != COOKIE_SIZE:
         raise WireError(f"invalid cookie: {len(data)} bytes")
     index: int = _COOKIE.unpack_from(data)[3]
@@ -222,8 +232,10 @@ def decode_cookie_index(data: bytes) -> int:
 
 
 def open_cookie(data: bytes, sender_identity: bytes, key: ClusterKey, mac1: bytes) -> bytes:
-    """Return the 16-byte cookie sent in answer to an init with this mac1. Raises WireError if the cookie is not
-    authentic."""
+    """Decrypt a COOKIE datagram and return the 16-byte cookie. Raises WireError if authentication fails.
+
+    mac1: the mac1 field of the handshake request that the datagram answers.
+    """
     nonce, sealed = data[_COOKIE.size : _COOKIE.size + 16], data[_COOKIE.size + 16 :]
     once = hmac.digest(_mac(key.cookie_key, sender_identity), nonce, "sha256")
     try:
@@ -233,7 +245,7 @@ def open_cookie(data: bytes, sender_identity: bytes, key: ClusterKey, mac1: byte
 
 
 class Admission(Enum):
-    """The decision about an init whose mac1 is valid."""
+    """The decision on a handshake request: accept it, demand a cookie first, or drop it."""
 
     ACCEPT = "accept"
     REQUIRE_COOKIE = "require a cookie"
@@ -254,7 +266,7 @@ class HandshakeLimiter:
         self._secret_until = now + COOKIE_LIFE
 
     def admit(self, init: Init, source: Address, now: float) -> Admission:
-        """Decide whether to process an init. Call this once for each init whose mac1 is valid."""
+        """Decide whether to process a handshake request. Call this once for each request with a valid `mac1`."""
         if self._free.take(now):
             return Admission.ACCEPT
         if not hmac.compare_digest(_mac(self.make_cookie(source, now), init.covered2), init.mac2):

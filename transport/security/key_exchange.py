@@ -1,12 +1,12 @@
 """Exchanges sender keys, cluster keys and removal notices inside the sessions.
 
 This module sends nothing itself. `pending_messages` returns the messages that a peer still needs, and the caller sends
-them repeatedly until none are left. `receive` handles one message and returns the answers.
+them repeatedly until none are left. `receive` handles one message and returns the replies.
 
-    A peer has a sender key of this node      once its running process has acknowledged it.
-    A peer has a cluster key                  once it has acknowledged or sent the key, or used it for a session.
-    A restricted session carries              cluster keys, their acknowledgements and removal notices.
-    A removed node gets                       one removal notice in each session; its messages are refused.
+- A sender key of this node counts as delivered once the peer's current process has acknowledged it.
+- A cluster key counts as delivered once the peer has acknowledged it, sent it, or used it to establish a session.
+- A restricted session (see PeerSession) carries only cluster keys, their acknowledgements and removal notices.
+- A removed node is sent one removal notice per session. All messages from that node are refused.
 """
 
 from __future__ import annotations
@@ -32,14 +32,15 @@ MAX_EVENTS: Final = 256
 class DropCounters:
     """Counts dropped datagrams by reason.
 
-    not_authentic:  sealed with the wrong key, by another cluster or for another link, or changed in transit.
-    replayed:       ring datagrams below the replay window; session datagrams and handshakes received before.
-    malformed:      not a datagram of this protocol, or an authentic one with invalid content.
-    unknown_sender: from an unknown node, or under an unknown session or sender key.
-    duplicates:     ring datagrams received before, usually copies from other links; handshake responses that arrived
-                    after the one on another link.
+    not_authentic:  encrypted with the wrong key, meant for another cluster or link, or modified in transit.
+    replayed:       ring datagrams older than the replay window, and repeated session datagrams or handshakes.
+    malformed:      datagrams of another protocol, or authenticated datagrams with invalid content.
+    unknown_sender: datagrams with an unknown node id, session or sender key.
+    duplicates:     repeated ring datagrams, which are usually copies sent on other links. Also handshake responses that
+                    arrived after the handshake had completed on another link.
     overloaded:     handshakes not processed because a cookie was required or a rate limit was exceeded.
-    refused:        authentic but not allowed, because they came from a removed node or under an old cluster key.
+    refused:        authenticated datagrams that were rejected because a removed node sent them or the session uses an
+                    old cluster key.
     """
 
     not_authentic: int = 0
@@ -74,7 +75,7 @@ class SenderKeyExchanged:
 
 @dataclass(frozen=True, slots=True)
 class ClusterKeyReceived:
-    """A member sent a cluster key. The keyring already has it; the receiver of this event must save it to disk."""
+    """A member sent a cluster key. It is already in the keyring, but the event handler must save it to disk."""
 
     sender: NodeId
     generation: int
@@ -84,9 +85,10 @@ class ClusterKeyReceived:
 
 @dataclass(frozen=True, slots=True)
 class RemovalNotice:
-    """A member reported that `by` removed this node at `date` (seconds since 1970).
+    """A member reported that this node has been removed from the cluster. The security layer only passes this on.
 
-    The security layer itself takes no action.
+    date: when the node was removed, in seconds since 1970.
+    by:   who removed it.
     """
 
     sender: NodeId
@@ -135,7 +137,9 @@ class KeyExchange:
         return messages
 
     def receive(self, pair: Pair, session: PeerSession, message: bytes, settled: bool) -> list[bytes]:
-        """Handle one message from the peer and return the answers. Malformed and forbidden messages are counted.
+        """Handle one key message from the peer and return the replies.
+
+        Malformed and forbidden messages are dropped and counted in `dropped`.
 
         settled: True to refuse cluster keys that are newer than the current one.
         """
@@ -197,7 +201,7 @@ class KeyExchange:
     def _on_cluster_key(
         self, pair: Pair, session: PeerSession, generation: int, in_use: bool, total: int, offset: int, piece: bytes
     ) -> list[bytes]:
-        """Store a piece of a cluster key. When it is complete, merge the key and acknowledge it."""
+        """Store a piece of a cluster key. Once the key is complete, add it to the keyring and acknowledge it."""
         if pair.partial_cluster_key is None or pair.partial_cluster_key[:2] != (generation, total):
             pair.partial_cluster_key = (generation, total, {})
         pieces = pair.partial_cluster_key[2]
@@ -221,7 +225,10 @@ class KeyExchange:
         return [wire.encode_cluster_key_ack(generation, self.keyring.current.generation >= generation)]
 
     def _record_cluster_key(self, pair: Pair, generation: int, in_use: bool) -> None:
-        """Record that the peer has a key. Only generations that this node holds are recorded, so memory is bounded."""
+        """Record that the peer has the cluster key of this generation.
+
+        Generations that this node does not have are ignored, so that a peer cannot fill the memory.
+        """
         if self.keyring.find(generation) is not None:
             state = IN_USE if in_use else LOADED
             pair.held_cluster_keys[generation] = max(pair.held_cluster_keys.get(generation, 0), state)

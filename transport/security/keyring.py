@@ -1,20 +1,20 @@
 """Holds the cluster keys: up to two live ones, one of which is used for sending, and a few retired ones.
 
-A cluster key consists of the content of the authkey file (32 to 4096 bytes) and a generation, a 64-bit number that only
-increases. The key is never used directly. The psk and the MAC keys of the handshakes are derived from both parts with
-HKDF-SHA256 (RFC 5869), using a separate label for each.
+A cluster key consists of a secret and a generation. The secret is the content of the authkey file (32 to 4096 bytes).
+The generation is a 64-bit number that only increases. The secret is never used directly. Instead, the handshake's
+pre-shared key and MAC keys are derived from both parts with HKDF-SHA256 (RFC 5869), each with its own label.
 
 The layer above rotates the key in three steps: `add` the new generation on all nodes, `use` it on all nodes, and `drop`
 the old one.
 
-    live       accepted in handshakes; its sessions carry everything; at most two
-    retired    dropped, but a *listed* node that was offline can still use it to establish a session, which carries only
-               the current key; at most four are kept, and the oldest is deleted first
+    live       The key is accepted in handshakes, and its sessions may carry any traffic.
+    retired    The key has been dropped. A node that was offline but is still in the nodelist can use it to establish a
+               session, but only to fetch the current key. The four newest retired keys are kept.
 
-Generation 0 is not a cluster key. It stands for the secret that two nodes share because each knows the other's identity
-from the nodelist. A node that was offline for longer can use it like a retired key.
+Generation 0 is not a cluster key. It stands for a secret that two nodes derive from each other's identities in the
+nodelist. A node that has been offline too long to have a retired key can use this secret in the same way.
 
-No repr contains a secret.
+Secrets never appear in repr() output.
 """
 
 from __future__ import annotations
@@ -93,7 +93,10 @@ class Keyring:
     __slots__ = ("_abandoned", "_current", "_live", "_retired")
 
     def __init__(self, generation: int, secret: bytes) -> None:
-        """Start with one key, which is used for sending. Raises BadArgument like ClusterKey.derive."""
+        """Create a keyring with a single key, which becomes the current one.
+
+        Raises BadArgument if the secret or the generation is out of range (see ClusterKey.derive).
+        """
         self._current = ClusterKey.derive(generation, secret)
         self._live: dict[int, ClusterKey] = {generation: self._current}
         self._retired: dict[int, ClusterKey] = {}
@@ -116,7 +119,7 @@ class Keyring:
     def retired(self) -> list[ClusterKey]:
         """Return the retired keys, oldest generation first.
 
-        A listed node that was offline can use them to fetch the current key.
+        A node that was offline but is still in the nodelist can use one of them to fetch the current key.
         """
         return [self._retired[generation] for generation in sorted(self._retired)]
 
@@ -132,10 +135,14 @@ class Keyring:
         return self._live.get(generation) or self._retired.get(generation)
 
     def add(self, generation: int, secret: bytes) -> None:
-        """Accept a new generation. Adding the same key again changes nothing.
+        """Add a new generation of the cluster key as a live key. Adding the same key again has no effect.
 
-        Raises Refused if two keys are already live, if the generation exists with a different secret, or if it is lower
-        than the current one. Raises BadArgument like ClusterKey.derive.
+        Raises Refused in these cases:
+        - Two keys are already live.
+        - The generation already exists with a different secret.
+        - The generation is lower than the current one.
+
+        Raises BadArgument if the secret or the generation is out of range (see ClusterKey.derive).
         """
         key = ClusterKey.derive(generation, secret)
         known = self.find(generation)
@@ -156,10 +163,10 @@ class Keyring:
         self._current = self._live[generation]
 
     def drop(self, generation: int) -> None:
-        """Remove a live generation. Raises Refused if `generation` is current or not live.
+        """Remove a live key. Raises Refused if `generation` is the current key or is not live.
 
-        A generation older than the current one becomes retired. A newer one is recorded as abandoned, so that it is
-        rejected if a member that has not processed the drop yet sends it again.
+        A key older than the current one is retired. A newer key is recorded as abandoned. That record prevents the key
+        from being added again by a member that has not dropped it yet.
         """
         if generation == self._current.generation:
             raise Refused(f"cluster key generation {generation} is in use")
@@ -172,9 +179,10 @@ class Keyring:
             self._abandoned.append((generation, key.fingerprint))
 
     def retire(self, generation: int, secret: bytes) -> None:
-        """Keep an old key for nodes that were offline. Also called at startup for each saved key.
+        """Store an old key as retired, so that nodes that were offline can still connect with it.
 
-        If there are more than 4 retired keys, the oldest is deleted. Raises Refused if the generation is live.
+        This is also called at startup for each saved retired key. If there are more than 4 retired keys, the oldest is
+        deleted. Raises Refused if the generation is live.
         """
         if generation in self._live:
             raise Refused(f"cluster key generation {generation} is live")
@@ -183,20 +191,20 @@ class Keyring:
             del self._retired[min(self._retired)]
 
     def merge_received(self, generation: int, secret: bytes, in_use: bool) -> bool:
-        """Merge a key received from a member. Return True if the keyring changed. Never raises.
+        """Add a cluster key received from a member. Return True if the keyring changed. Never raises.
 
-        in_use: the member uses this key for sending.
+        in_use: True if the member already sends with this key.
 
-        A key is ignored if its size is invalid, its generation is older or implausibly far ahead, or it contradicts a
-        known secret. An abandoned key is ignored too, unless the member uses it, because that member may have completed
-        the rotation.
+        The key is ignored if its size is invalid, or if its generation is outdated or implausibly high.
 
-        If the member uses a newer generation, this node switches to that key. It also drops other loaded but unused
-        keys up to that generation, because they belong to abandoned rotations. If a higher generation is live too, the
-        previously current key is retired.
+        If the member uses the key and it is newer than the current one, this node switches to it. Keys up to that
+        generation that were added but never used are dropped, because their rotations were abandoned. If too many live
+        keys remain, the previous current key is retired.
 
-        If the member has only loaded the key, this node ignores it while it has another loaded but unused key. The
-        member sends the key again later.
+        In all other cases, the key is stored but not used yet. It is not stored if:
+        - its generation is already known;
+        - its rotation was abandoned; or
+        - this node is still waiting to use another new key. The member then sends the key again later.
         """
         if not 0 <= generation - self._current.generation <= MAX_GENERATION_JUMP:
             return False

@@ -41,7 +41,7 @@ def encode_sender_key(key_id: int, floor: int, key: bytes) -> bytes:
 
 
 def decode_sender_key(data: bytes) -> tuple[int, int, bytes]:
-    """Return (key_id, floor, key)."""
+    """Decode a SENDER_KEY message into (key_id, floor, key). `floor` is the lowest packet counter to accept."""
     if len(data) != _SENDER_KEY.size:
         raise WireError(f"invalid sender key message: {len(data)} bytes")
     _, key_id, floor, key = _SENDER_KEY.unpack(data)
@@ -53,7 +53,7 @@ def encode_sender_key_ack(key_id: int) -> bytes:
 
 
 def decode_sender_key_ack(data: bytes) -> int:
-    """Return the key_id."""
+    """Decode a SENDER_KEY_ACK message and return the id of the acknowledged key."""
     if len(data) != _ACK.size:
         raise WireError(f"invalid sender key ack: {len(data)} bytes")
     key_id: int = _ACK.unpack(data)[1]
@@ -61,7 +61,7 @@ def decode_sender_key_ack(data: bytes) -> int:
 
 
 def encode_cluster_key(generation: int, in_use: bool, secret: bytes) -> list[bytes]:
-    """Return one message per 1024 bytes of the secret."""
+    """Encode a cluster key as CLUSTER_KEY messages, each with up to 1024 bytes of the secret."""
     return [
         _CLUSTER_KEY.pack(CLUSTER_KEY, generation, in_use, len(secret), offset) + secret[offset : offset + CHUNK]
         for offset in range(0, len(secret), CHUNK)
@@ -69,7 +69,11 @@ def encode_cluster_key(generation: int, in_use: bool, secret: bytes) -> list[byt
 
 
 def decode_cluster_key(data: bytes) -> tuple[int, bool, int, int, bytes]:
-    """Return (generation, in_use, total, offset, piece). The piece's size and offset are checked."""
+    """Decode a CLUSTER_KEY message into (generation, in_use, total, offset, piece).
+
+    `piece` is the part of the secret that starts at `offset`, and `total` is the length of the whole secret. The size
+    and offset of the piece are validated.
+    """
     if len(data) <= _CLUSTER_KEY.size:
         raise WireError(f"invalid cluster key message: {len(data)} bytes")
     _, generation, in_use, total, offset = _CLUSTER_KEY.unpack_from(data)
@@ -89,7 +93,10 @@ def encode_cluster_key_ack(generation: int, in_use: bool) -> bytes:
 
 
 def decode_cluster_key_ack(data: bytes) -> tuple[int, bool]:
-    """Return (generation, in_use). in_use: the peer uses this generation or a later one for sending."""
+    """Decode a CLUSTER_KEY_ACK message into (generation, in_use).
+
+    `in_use` is True if the peer sends with this generation or a later one.
+    """
     if len(data) != _CLUSTER_ACK.size or data[-1] > 1:
         raise WireError(f"invalid cluster key ack: {len(data)} bytes")
     _, generation, in_use = _CLUSTER_ACK.unpack(data)
@@ -107,7 +114,7 @@ def encode_removed(date: int, by: str) -> bytes:
 
 
 def decode_removed(data: bytes) -> tuple[int, str]:
-    """Return (date, by). `by` is printable text of at most 64 bytes."""
+    """Decode a removal notice into (date, by). `by` names who removed the node, in up to 64 bytes of printable text."""
     reader = Reader(data, 1)
     date = reader.u64()
     size = reader.u8()

@@ -121,8 +121,10 @@ class Handshake:
         return self._hash
 
     def write_message(self, payload: bytes) -> bytes:
-        """Return this side's message: an ephemeral public key (32 bytes) and the sealed payload (16 bytes longer than
-        `payload`)."""
+        """Return this side's handshake message.
+
+        It consists of an ephemeral public key (32 bytes) and the encrypted payload. Encryption adds 16 bytes.
+        """
         public = self._ephemeral.public_key().public_bytes_raw()
         if self._initiator:
             self._mix_psk()

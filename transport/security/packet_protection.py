@@ -1,19 +1,19 @@
-"""Protects all datagrams of a node. A received datagram yields an authentic payload from a listed peer, or is dropped.
+"""Encrypts and authenticates a node's datagrams. Only authenticated payloads from nodes in the nodelist are accepted.
 
-docs/internals/security-protocol.md contains the byte tables; the guarantees are X1 and X2 in
-docs/reference/guarantees.md. This is a core as described in transport/core.py. Nothing that a peer or a stranger sends
-can make it raise an exception, flood the log or use unbounded memory. Dropped datagrams are counted in `dropped`.
+docs/internals/security-protocol.md contains the byte layouts; the guarantees are X1 and X2 in
+docs/reference/guarantees.md. This is a core as described in transport/core.py. No datagram, whatever its sender, can
+make it raise an exception, flood the log or use unbounded memory. Dropped datagrams are counted in `dropped`.
 
     open()            takes any datagram; returns its payload, or None if it was handled here or dropped
-    seal_ring()       seals a payload once for all peers and links, with this node's sender key
+    seal_ring()       encrypts a payload once for all peers and links, with this node's sender key
     seal_train()      does the same for a frame that needs several datagrams
-    seal_session()    seals a payload for one peer on one link
-    poll_handshake()  returns an init if one is due on a path; call it before every ping
-    poll_transmit()   returns responses, cookies, acks and first keys, to be sent back to where a datagram came from
-    poll_session()    returns other key messages, to be sealed and sent on the peer's best link
+    seal_session()    encrypts a payload for one peer on one link
+    poll_handshake()  returns a handshake request if one is due on a path; call it before every ping
+    poll_transmit()   returns replies to received datagrams: responses, cookies, acks and a session's first keys
+    poll_session()    returns other key messages, which the caller encrypts and sends on the peer's best link
 
-Invariant between calls: a node that is not listed has no keys, and no session except one that notifies it of its
-removal.
+Invariant between calls: no keys are kept for a node that is not in the nodelist. The only session allowed with such a
+node is the one that delivers its removal notice.
 """
 
 from __future__ import annotations
@@ -53,10 +53,10 @@ RETRY_MAX: Final = 2.0
 
 @dataclass(slots=True)
 class AuthenticPayload:
-    """The payload of an authentic datagram.
+    """The payload of an authenticated datagram.
 
-    ring:   the datagram was sealed with the sender key that all peers have, not with a pairwise session key.
-    pieces: if the datagram completed a train, the number of datagrams in that train; otherwise 0.
+    ring:   True if it was encrypted with the sender's key for all peers; False if it used a pairwise session key.
+    pieces: if the payload was reassembled from a batch of TRAIN datagrams, the number of those datagrams; otherwise 0.
     """
 
     sender: NodeId
@@ -66,14 +66,15 @@ class AuthenticPayload:
 
 
 class PacketProtection:
-    """Protects the datagrams of one node, as described in the module docstring.
+    """Encrypts and authenticates the datagrams of one node, as described in the module docstring.
 
     me, private_key: this node's id and X25519 private key (32 bytes).
-    peers:           the other listed nodes and their public identities; an entry for this node is ignored.
-    keyring:         from now on, keys must be added and used only through this object, which sends them to the peers.
-    birth:           a number from this node's disk, 0 or more, that increases each time the node starts.
+    peers:           the other nodes in the nodelist and their public keys; an entry for this node is ignored.
+    keyring:         the cluster keys. From now on, add and activate keys only through this object, so that they are
+                     sent to the peers.
+    birth:           a non-negative counter that is stored on disk and increases each time the node starts.
 
-    Raises BadArgument if a key is unusable.
+    Raises BadArgument if the private key or a public key is invalid.
     """
 
     def __init__(
@@ -119,23 +120,26 @@ class PacketProtection:
         return self._session_table.identity
 
     def peers(self) -> frozenset[NodeId]:
-        """Return the listed nodes other than this one."""
+        """Return the ids of all other nodes in the nodelist."""
         return frozenset(self._session_table.pairs)
 
     def cloned_peers(self, now: float) -> list[NodeId]:
-        """Return the peers whose identity seems to be used by two machines. Replayed inits can cause false alarms."""
+        """Return the peers whose identity key appears to be in use on two machines.
+
+        Replayed handshake requests can cause false alarms.
+        """
         pairs = self._session_table.pairs
         return [peer for peer in sorted(pairs) if now - pairs[peer].cloned_at < CLONE_MEMORY]
 
     # ---- datagrams
 
     def open(self, data: bytes, link: LinkId, source: Address, now: float) -> AuthenticPayload | None:
-        """Return the payload of one datagram if it is authentic and meant for the layers above, else None.
+        """Decrypt a datagram and return its payload. Return None if it was dropped or handled by this layer.
 
-        link:   the link of the socket that received it.
+        link:   the link on which the datagram arrived.
         source: the address for replies. It is never used to identify the sender.
 
-        A ring datagram received before is dropped as a duplicate, whether another link or an attacker delivered it.
+        A second copy of a ring datagram is dropped as a duplicate, whether it came over another link or was replayed.
         """
         if len(data) < 32 or data[0] != VERSION:
             if data[:1] != PREFIX:  # Endpoint.receive counts network measurements
@@ -258,9 +262,9 @@ class PacketProtection:
         return key
 
     def seal_session(self, peer: NodeId, link: LinkId, plaintext: bytes, now: float) -> bytes | None:
-        """Return a SESSION datagram for this peer on this link (0..7), or None if no session may carry `plaintext`.
+        """Encrypt `plaintext` as a SESSION datagram for `peer` on `link` (0..7). This adds 32 bytes.
 
-        The datagram is 32 bytes longer than `plaintext`.
+        Return None if there is no valid session, or if the session is restricted and `plaintext` is not a key message.
         """
         pair = self._session_table.pairs.get(peer)
         session = pair.current if pair is not None else None
@@ -273,8 +277,8 @@ class PacketProtection:
     def poll_handshake(self, peer: NodeId, link: LinkId, now: float) -> bytes | None:
         """Return a HANDSHAKE_INIT to send on this path before the ping, or None if none is due.
 
-        Call this before every ping, even if there is a session. It also detects lost sessions, starts rekeying and
-        limits the rate of handshakes. The current session stays in use until the new one is confirmed.
+        Call this before every ping, even if a session exists. This method also detects lost sessions, starts rekeying
+        and limits the rate of handshakes. The current session stays in use until the new one is confirmed.
         """
         pair = self._session_table.pairs.get(peer)
         data = self._session_table.make_init(pair, link, now) if pair is not None else None
@@ -285,7 +289,10 @@ class PacketProtection:
     # ---- key messages
 
     def _establish(self, session: PeerSession, link: LinkId, source: Address, now: float) -> None:
-        """Start using a confirmed session. Send this node's sender key in it first, on the same path."""
+        """Start using a confirmed session, and send this node's sender key as the session's first message.
+
+        The key is sent to `source` on `link`.
+        """
         pair = session.pair
         had_session = pair.current is not None and not pair.current.restricted
         self._session_table.establish(session, now)
@@ -319,17 +326,18 @@ class PacketProtection:
     def _is_key_settled(self) -> bool:
         """Return True if this node has quorum and shares its cluster key with another node.
 
-        In that case, a peer that knows none of the recent keys must adopt this node's key. The peer's own key may have
-        a newer generation, but it could come from another cluster or from a removed node.
+        In that state, this node accepts no cluster key from a peer that has none of the current or retired keys. This
+        holds even if the peer's generation is higher, because its key could come from another cluster or a removed
+        node. The peer must adopt this node's key instead.
         """
         sessions = (pair.current for pair in self._session_table.pairs.values())
         return self.is_quorate and any(session is not None and not session.restricted for session in sessions)
 
     def _send_pending(self, pair: Pair, now: float, way: tuple[LinkId, Address] | None = None) -> None:
-        """Send all messages that the peer still needs, and schedule a retry if there are any.
+        """Send the key messages that the peer still needs. If there are any, also schedule a retry.
 
-        way: the path on which the peer's last datagram arrived. If it is None, poll_session() returns the messages, and
-             the link layer chooses the path.
+        way: the (link, address) from which the peer's last datagram came. If None, the messages are queued for
+             poll_session(), and the link layer chooses the path.
         """
         session = pair.current
         messages = self._exchange.pending_messages(pair)
@@ -378,10 +386,10 @@ class PacketProtection:
             self._advance_deadline(own.renew_at)
 
     def replace_all_keys(self, now: float) -> None:
-        """Replace all keys and sessions at once, after a clock jump or on a cloned machine.
+        """Replace all sender keys and sessions at once, after a clock jump or after this machine has been cloned.
 
-        In both cases, counters can no longer be trusted, so call this before anything else is sealed. Peers cannot open
-        this node's ring datagrams until the next handshakes.
+        In both cases, packet counters may already have been used, so call this before encrypting anything else. Peers
+        cannot decrypt this node's ring datagrams until they have completed new handshakes.
         """
         self._log.warning("security: clock jump or cloned machine detected: replacing all keys and sessions")
         self._session_table.start_incarnation(now)
@@ -393,30 +401,32 @@ class PacketProtection:
     # ---- configuration
 
     def reconfigure(self, peers: dict[NodeId, bytes], now: float) -> None:
-        """Replace the list of nodes and their public identities.
+        """Replace the list of nodes and their public identity keys.
 
-        Raises BadArgument and changes nothing if an identity is not a usable key. A node that is no longer listed is
-        locked out at once, as with `remove`, but is not notified. A node whose identity has changed starts with new
-        sessions.
+        A node that is no longer listed is locked out at once, as with `remove`, but is not notified. If a node's
+        identity has changed, its existing sessions are ended.
+
+        If an identity is not a valid public key, raises BadArgument without changing anything.
         """
         self._exclude(self._session_table.reconfigure(peers), now)
 
     def remove(self, peer: NodeId, date: int, by: str, now: float) -> None:
-        """Lock out a listed node after a nodelist without it has been committed.
+        """Lock out a node once its removal from the nodelist has been committed. An unknown peer is ignored.
 
-        date: when it was removed, in seconds since 1970.
+        date: when the node was removed, in seconds since 1970.
         by:   who removed it, at most 64 bytes.
 
-        The node's sessions and keys are dropped. All other nodes get a new sender key in new sessions, so the removed
-        node never gets that key. The layer above must then rotate the cluster key. The removed node is notified when it
-        next starts a handshake. An unknown peer is ignored.
+        The node's sessions and keys are dropped. This node creates a new sender key and sends it to the remaining peers
+        over new sessions, so that the removed node cannot obtain it. The caller must then rotate the cluster key. The
+        removed node is notified when it next starts a handshake.
         """
         self._exclude(self._session_table.remove(peer, date, by), now)
 
     def add_tombstone(self, peer: NodeId, identity: bytes, date: int, by: str) -> None:
-        """Store a tombstone for a node that was removed before this process started, so that it can be notified.
+        """Record that a node was removed before this process started, so that it can still be notified of its removal.
 
-        The last 64 tombstones are kept. Raises BadArgument if the node is listed or its identity is not a usable key.
+        The last 64 such records (tombstones) are kept. Raises BadArgument if the node is still in the nodelist, or if
+        its identity is not a valid public key.
         """
         self._session_table.add_tombstone(peer, identity, date, by)
 
@@ -432,17 +442,18 @@ class PacketProtection:
         self._advance_deadline(now)
 
     def add_cluster_key(self, generation: int, secret: bytes, now: float) -> None:
-        """Start a rotation: accept a new cluster key and send it to all peers. Raises Refused.
+        """Start a key rotation: add a new cluster key and send it to all peers.
 
-        The next step may follow once `holders(generation)` contains every peer.
+        Call `use_cluster_key` once `holders(generation)` contains every peer. Raises Refused if the keyring rejects the
+        key (see Keyring.add).
         """
         self._keyring.add(generation, secret)
         self._send_pending_to_all(now)
 
     def use_cluster_key(self, generation: int, now: float) -> None:
-        """Perform the second step of a rotation: use the key in new handshakes and replace all sessions.
+        """Perform the second step of a key rotation: use the new cluster key in handshakes and replace all sessions.
 
-        Raises Refused.
+        Raises Refused if the key of this generation is not live.
         """
         self._keyring.use(generation)
         self._send_pending_to_all(now)
@@ -453,7 +464,7 @@ class PacketProtection:
         return self._keyring.current
 
     def holders(self, generation: int) -> frozenset[NodeId]:
-        """Return the peers that have this cluster key, as proved by an acknowledgement or a session."""
+        """Return the peers that have acknowledged this cluster key or used it for a session."""
         pairs = self._session_table.pairs.items()
         return frozenset(peer for peer, pair in pairs if pair.held_cluster_keys.get(generation, 0) > 0)
 

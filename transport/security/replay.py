@@ -1,13 +1,15 @@
-"""Detects replayed packets by recording which of a key's last 65,536 counters have been received.
+"""Detects replayed packets by recording which of a key's last 65,536 packet counters have been received.
 
 Source: Zhang and Tsou, "IPsec Anti-Replay Algorithm without Bit Shifting", RFC 6479, 2012.
 
-The window is a ring of bits indexed by the counter. Advancing the window clears the bits it passes; nothing is shifted.
-The ring has twice as many bits as the window, so clearing whole bytes never touches a counter inside the window.
+The window is a circular bitmap indexed by the counter. When the window advances, the reused bits are cleared; nothing
+is shifted. The bitmap is twice as large as the window, so clearing whole bytes never affects a counter in the window.
 
 A counter is looked up before its packet is decrypted, so replays are rejected cheaply. It is marked as received only
-once the packet has been authenticated. Ring datagrams arrive over several links by design. A second copy is a
-*duplicate*, no matter who sent it. A counter below the window, or below the floor sent with the key, is *old*.
+once the packet has been authenticated.
+
+Ring datagrams may legitimately arrive over several links, so any second copy is classified as a *duplicate*. A counter
+is *old* if it is below the window, or below the minimum (floor) that was sent with the key.
 """
 
 from __future__ import annotations
@@ -22,10 +24,10 @@ OLD: Final = 2
 
 
 class ReplayWindow:
-    """Accepts each counter from 0 to 2^64-1 once.
+    """Accepts each packet counter from 0 to 2^64-1 at most once.
 
-    floor: the lowest counter that can be fresh; lower ones were used before this node got the key.
-    width: how far behind the highest counter a late packet may be; a power of two, at least 8.
+    floor: the lowest counter to accept. Lower ones were used before this node received the key.
+    width: how far a late packet's counter may lag behind the highest one; a power of two, at least 8.
     """
 
     __slots__ = ("_bits", "_floor", "_mask", "_top", "_width")
@@ -43,7 +45,7 @@ class ReplayWindow:
         return self._top
 
     def check(self, counter: int) -> int:
-        """Return FRESH, DUPLICATE or OLD. Changes nothing."""
+        """Classify `counter` as FRESH, DUPLICATE or OLD, without recording it."""
         top = self._top
         if counter > top:
             return FRESH
@@ -65,8 +67,10 @@ class ReplayWindow:
         self._bits[index & self._mask] |= 1 << (counter & 7)
 
     def _clear(self, first: int, last: int) -> None:
-        """Clear bytes `first` to `last`, numbered as if the ring never wrapped. A range longer than the ring clears the
-        whole ring."""
+        """Zero the bytes `first` to `last` of the circular bitmap. Both positions are taken modulo its size.
+
+        If the range is longer than the bitmap, the whole bitmap is cleared.
+        """
         size = len(self._bits)
         count = last - first + 1
         if count >= size:

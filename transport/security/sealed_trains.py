@@ -1,18 +1,19 @@
-"""Splits a large encrypted frame into a train of datagrams, and reassembles it at the receiver.
+"""Splits a large encrypted frame into a batch of datagrams (a train), and reassembles it at the receiver.
 
-The frame is sealed (encrypted) as a whole. Each call of the cipher has an overhead equal to encrypting about 10 kB, so
-sealing each datagram separately would take most of the time.
+The frame is sealed (encrypted) as a whole. Each call to the cipher has a fixed overhead equivalent to encrypting about
+10 kB. If each datagram were encrypted separately, that overhead would dominate.
 
     TRAIN datagram   u8 1, u8 6, u8 0, u8 count, u32 key_id, u64 counter, 7 bytes mark, u8 index | piece
-                     the pieces, in index order, form the frame's AES-256-GCM ciphertext and tag;
-                     the first 16 bytes are associated data; the mark is the last 7 bytes of the tag
 
-If the kernel delivers a whole train in one call, `TrainJoiner` merges it into one datagram with the index JOINED.
+In index order, the pieces form the frame's AES-256-GCM ciphertext and tag. The first 16 header bytes are the associated
+data. The mark is a copy of the last 7 bytes of the tag, and identifies the pieces that belong together.
 
-A piece is not authenticated until its whole train has been decrypted. Nobody can guess the mark, so only an attacker
-who has seen a piece can corrupt its train. An attacker who knows a key_id can also evict incomplete trains from the
-buffer. Both attacks act like a lost datagram: the frame is resent in fragments, which are sealed one by one
-(transport/link/fragments.py).
+If the kernel delivers a whole train in one read, `TrainJoiner` merges it into one datagram with the index JOINED.
+
+A piece cannot be authenticated until its whole train has been decrypted, which allows two attacks. An attacker who has
+captured a piece knows the otherwise unguessable mark, and can corrupt that train with a forged piece. An attacker who
+knows a key_id can flood the buffer and evict incomplete trains. Both have the same effect as a lost datagram: the frame
+is resent in fragments, which are encrypted individually (transport/link/fragments.py).
 """
 
 from __future__ import annotations
@@ -40,9 +41,13 @@ _BEGINNING: Final = bytes((VERSION, TRAIN))
 
 
 def piece_size(frame: int, payload: int) -> int:
-    """Return the size of all pieces but the last for a frame of `frame` bytes, or 0 if it is too large for a train.
+    """Return the piece size for splitting a frame into a train of datagrams, or 0 if the frame is too large.
 
-    payload: the maximum datagram size in bytes. Nearly all trains use this size, which `TrainJoiner` handles fastest.
+    The last piece may be shorter.
+
+    frame:   the size of the frame, in bytes.
+    payload: the maximum datagram size, in bytes. Nearly all trains use datagrams of exactly this size, which
+             `TrainJoiner` handles fastest.
     """
     total, size = frame + TAG, payload - HEAD
     while 0 < total % size < MIN_PIECE:
@@ -73,10 +78,12 @@ class TrainJoiner:
         self._pieces: list[memoryview] = []  # the place of each piece if datagrams have `_segment` bytes
 
     def join(self, size: int, segment: int) -> bytes | None:
-        """Return one datagram with all pieces, or None unless the buffer holds exactly one train, in order.
+        """Merge the train in the receive buffer into one datagram and return it.
 
-        size:    bytes in the buffer.
-        segment: bytes of each datagram but the last.
+        Return None unless the buffer holds exactly one complete train, with its datagrams in order.
+
+        size:    the number of bytes in the buffer.
+        segment: the size of each datagram except the last.
         """
         buffer, view = self._buffer, self._view
         count = -(-size // segment)
@@ -116,9 +123,11 @@ class TrainCollector:
         self._trains: list[IncompleteTrain] = []  # the newest first
 
     def add_piece(self, datagram: bytes) -> bytes | memoryview | None:
-        """Store a piece. Return the sealed frame once it is complete, else None. Raises WireError for an invalid piece.
+        """Store one datagram of a train. Return the encrypted frame once it is complete, otherwise None.
 
-        datagram: at least HEAD + MIN_PIECE bytes. A datagram whose index was already received is ignored.
+        A duplicate piece is ignored. Raises WireError if the piece is invalid.
+
+        datagram: must be at least HEAD + MIN_PIECE bytes long.
         """
         index = datagram[_INDEX]
         if index == JOINED and datagram.endswith(datagram[ASSOCIATED:_INDEX]):

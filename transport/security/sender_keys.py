@@ -1,17 +1,18 @@
-"""Manages sender keys. Each node seals a ring datagram only once, with its own key, which all listed peers have.
+"""Manages sender keys, which let a node encrypt each ring datagram only once for all peers.
 
-A key is 32 random bytes and a key_id. The upper 16 bits of the key_id are the node id, so no two nodes share a key_id.
-The lower 16 bits start at a random number and increase by one with each key, so a receiver can tell older keys from
-newer ones. Each incarnation generates new keys, which are never stored on disk.
+Each node has its own sender key and distributes it to all peers in the nodelist. A key consists of 32 random bytes and
+a key_id. The upper 16 bits of the key_id are the node id, so no two nodes share a key_id. The lower 16 bits start at a
+random number and increase by one with each key, so a receiver can distinguish older keys from newer ones. Keys are
+never stored on disk; each process generates new ones.
 
     RING datagram   u8 1, u8 5, u16 0, u32 key_id, u64 counter | AES-256-GCM | tag 16
                     the 16 header bytes are associated data; the nonce is four zero bytes and the counter
 
+The counter increases with each datagram, so a nonce is never reused with the same key.
+
 A key is due for renewal after 120 s or 2^22 packets. The next key is sent to all peers. It is used once all reachable
 nodes have confirmed it, but no later than 30 s after the renewal started. Receivers keep the previous key for 10 s
-after the first packet under the new one. If a node that has been removed in the meantime holds the previous key,
-receivers drop that key at once. The counter increases with each datagram, so no two datagrams are sealed with the same
-key and counter.
+after the first packet with the new one. However, they drop it at once if it is known to a node that has been removed.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ _ZERO4 = bytes(4)
 class SenderKey:
     """A sender key of this node.
 
-    fresh_after: the key is sent only in sessions established at or after this time (seconds).
+    fresh_after: a time in seconds. The key must not be sent over sessions that were established before then.
     """
 
     __slots__ = ("_encrypt", "_prefix", "counter", "fresh_after", "key", "key_id")
@@ -60,14 +61,17 @@ class SenderKey:
         return f"SenderKey({self.key_id:#x}, counter={self.counter})"
 
     def seal(self, plaintext: bytes) -> bytes:
-        """Return a RING datagram and advance the counter."""
+        """Encrypt `plaintext` as a RING datagram, and increment the packet counter."""
         counter = self.counter.to_bytes(8, "big")
         self.counter += 1
         header = self._prefix + counter
         return header + self._encrypt(_ZERO4 + counter, plaintext, header)
 
     def seal_train(self, frame: bytes, size: int) -> bytes:
-        """Return consecutive TRAIN datagrams with pieces of `size` bytes, and advance the counter by one."""
+        """Encrypt `frame` and return it as concatenated TRAIN datagrams, each with a piece of up to `size` bytes.
+
+        The packet counter is incremented once for the whole frame.
+        """
         count = -(-(len(frame) + TAG) // size)
         counter = self.counter.to_bytes(8, "big")
         self.counter += 1
@@ -98,7 +102,7 @@ class OwnKeys:
         return [self.current] if self.next is None else [self.current, self.next]
 
     def is_renewal_due(self, now: float) -> bool:
-        """Return True if a renewal should start."""
+        """Return True if the current sender key is due for renewal and no renewal is in progress."""
         return self.next is None and (now >= self.renew_at or self.current.counter >= RENEW_PACKETS)
 
     def start_renewal(self, now: float) -> None:
@@ -107,7 +111,10 @@ class OwnKeys:
         self.deadline = now + CONFIRM_LIMIT
 
     def start_renewal_after_removal(self, now: float) -> None:
-        """Create a new key that the removed node has never had. It replaces any next key that is not in use yet."""
+        """Create the next sender key after a node has been removed, so that the removed node cannot know it.
+
+        Any next key that was already being distributed is discarded.
+        """
         self.next = self._make_key(fresh_after=now)
         self.deadline = now + REMOVAL_LIMIT
 
@@ -119,9 +126,9 @@ class OwnKeys:
         self.deadline = float("inf")
 
     def replace_current(self, now: float) -> None:
-        """Use a new key from the next packet on, because the old key's counter can no longer be trusted.
+        """Switch to a new sender key at once, because the old key's packet counter can no longer be trusted.
 
-        All sessions must have ended, so the key may be sent in every later one.
+        The caller must have ended all sessions. The new key may be sent in any session established afterwards.
         """
         self.next = self._make_key(fresh_after=float("-inf"))
         self.activate_next(now)
@@ -130,8 +137,8 @@ class OwnKeys:
 class PeerKey:
     """A sender key of a peer, with its replay window.
 
-    used:        the peer has sent a packet sealed with this key.
-    compromised: a node that has since been removed holds it too.
+    used:        True once the peer has sent a packet encrypted with this key.
+    compromised: True if the key is known to a node that has since been removed from the cluster.
     """
 
     __slots__ = (
@@ -164,7 +171,10 @@ class PeerKey:
 
 
 class PeerKeys:
-    """Stores the sender keys of all peers by key_id. A sender has at most MAX_KEYS, all from one incarnation."""
+    """Stores the sender keys of all peers, indexed by key_id.
+
+    At most MAX_KEYS keys are kept for each peer, and they all belong to the same process (incarnation) of that peer.
+    """
 
     __slots__ = ("table",)
 
@@ -175,18 +185,19 @@ class PeerKeys:
         return [key for key in self.table.values() if key.sender == sender]
 
     def is_outdated(self, sender: NodeId, key_id: int, incarnation: int) -> bool:
-        """Return True if `key_id` arrived late: it is not installed, and the sender's process uses a later key.
+        """Return True if the key `key_id` is not installed and its sender already uses a newer key.
 
-        Installing such a key again would give it an empty replay window, and replayed packets would be accepted.
+        Reinstalling such a key would reset its replay window, so replayed packets would be accepted.
         """
         mine = [key for key in self.keys_of(sender) if key.incarnation == incarnation]
         return key_id not in self.table and any(key.used and _is_newer(key.key_id, key_id) for key in mine)
 
     def install(self, sender: NodeId, key_id: int, key: bytes, floor: int, incarnation: int) -> bool:
-        """Store a key received from `sender`. Return True if the key is installed.
+        """Store a sender key received from `sender`. Return True on success.
 
-        A key that was installed before keeps its replay window. Return False and change nothing if the id does not
-        belong to the sender or already names a different key of the same incarnation.
+        If the key is already stored, it keeps its replay window. Return False without changing anything in two cases:
+        - `key_id` belongs to another node.
+        - The same incarnation of the sender has already used `key_id` for a different key.
         """
         if key_id >> 16 != sender:
             return False
@@ -204,9 +215,10 @@ class PeerKeys:
         return True
 
     def on_first_use(self, key: PeerKey, now: float) -> float:
-        """Handle the sender's switch to `key`: its older keys expire after GRACE seconds. Return the expiry time.
+        """Record that a peer has started using `key`, and schedule its older keys to expire in GRACE seconds.
 
-        Compromised keys are dropped at once. The ring resends packets that were sealed with them and arrive late.
+        Return the expiry time. Older keys that are compromised are dropped at once. Late packets that were encrypted
+        with them are then lost, and the ring retransmits their messages.
         """
         key.used = True
         for other in self.keys_of(key.sender):
@@ -217,7 +229,10 @@ class PeerKeys:
         return now + GRACE
 
     def mark_compromised(self) -> None:
-        """Mark all keys as known to a node that was just removed. Each is dropped once its sender uses a later one."""
+        """Mark all stored keys as compromised, because a node that knows them has been removed from the cluster.
+
+        Each key is dropped as soon as its sender uses a newer one.
+        """
         for key in list(self.table.values()):
             key.compromised = True
             if key.expires < float("inf"):

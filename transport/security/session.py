@@ -3,20 +3,22 @@
 A session uses the two keys from one handshake, one for each direction. The scheme follows the current, previous and
 next keypairs of WireGuard (Donenfeld 2017, section 6.3).
 
-    pending    this node has answered an init, but no packet of the session has arrived yet. The session does not
-               replace another one yet, because an attacker may have replayed the init. Only the peer can send the first
-               packet.
-    current    the session used for sending. It becomes current with the response on the initiator's side, and with the
-               first valid packet on the responder's.
-    previous   the former current session, kept for packets in flight and for a peer that has not switched yet.
+    pending    This node has answered a handshake request, but has not received a packet in the new session yet. Until
+               it does, the session replaces no other one, because an attacker may have replayed the request. Only the
+               real peer can send a valid packet.
+    current    The session used for sending. The initiator makes a session current when it receives the response. The
+               responder does so when it receives the first valid packet.
+    previous   The former current session, kept for packets in flight and for a peer that has not switched yet.
 
-If both ends start a handshake at once, `supersedes` selects the same session on both sides without another message. A
-restarted peer has a new incarnation. Its session replaces all sessions of the old incarnation, including pending ones.
+If both nodes start a handshake at once, `supersedes` selects the same session on both sides without another message.
+
+Each process has a random id, called its incarnation. When a peer restarts, its first new session replaces all sessions
+of the old incarnation, including pending ones.
 
 Invariants between calls:
-- At most MAX_PENDING sessions are pending, in the order in which their inits were answered.
-- Every session of a pair is in the caller's table under its index.
-- Inits from the last 16 replaced incarnations are not answered.
+- At most MAX_PENDING sessions are pending. They are kept in the order in which their requests were answered.
+- Every session of a Pair is also in the caller's session table, under the session's index.
+- Handshake requests from the peer's previous 16 incarnations are not answered.
 - Once a process has confirmed a session, sessions requested by earlier processes can no longer be confirmed.
 """
 
@@ -65,8 +67,8 @@ _ZERO4 = bytes(4)
 class PeerSession:
     """A session with one peer: a key for each direction, a send counter and a replay window.
 
-    restricted: the session was established under a retired cluster key, without one, or with a removed node. It carries
-                only cluster keys or the removal notice.
+    restricted: True if the session may carry only cluster keys or a removal notice. This applies if the handshake used
+                a retired cluster key or no cluster key, or if the peer has been removed from the cluster.
     """
 
     __slots__ = (
@@ -145,19 +147,25 @@ class PeerSession:
         return header + self._encrypt(_ZERO4 + counter, plaintext, header + self._aad_out)
 
     def open(self, data: bytes) -> bytes:
-        """Return the plaintext of a datagram whose header has been checked. Raises cryptography's InvalidTag."""
+        """Decrypt a datagram whose header has already been checked, and return the plaintext.
+
+        Raises InvalidTag (from the cryptography package) if authentication fails.
+        """
         header = data[:16]
         return self._decrypt(_ZERO4 + header[8:], data[16:], header + self._aad_in)
 
     def supersedes(self, other: PeerSession, me: NodeId) -> bool:
-        """Return True if this new session replaces `other`, the current one. Both sides get the same result.
+        """Return True if this new session should replace `other`, the current one. Both nodes get the same result.
 
-        A new incarnation always wins. Otherwise, if the cluster keys differ, an unrestricted session wins, then the one
-        with the higher generation. If both nodes started a handshake at once, the one from the lower node id wins;
-        otherwise, the newer session wins.
+        The first matching rule decides:
+        1. If the peer has restarted, the new session wins.
+        2. If the sessions use different cluster keys, an unrestricted session wins over a restricted one. If both or
+           neither are restricted, the session with the newer key wins.
+        3. If both nodes started a handshake at once, the session started by the node with the lower id wins.
+        4. Otherwise, the new session wins.
 
-        Restriction is ignored if the keys are equal. The newer session is then restricted only because this node has
-        retired the key in the meantime, which the peer may not know.
+        `restricted` is ignored if both sessions use the same cluster key. The peer may not have retired that key yet,
+        so the two nodes could otherwise reach different results.
         """
         if self.incarnation != other.incarnation:
             return True
@@ -169,7 +177,7 @@ class PeerSession:
 
 
 class Rejection(Enum):
-    """The reason why two nodes cannot establish an unrestricted session."""
+    """The reason why two nodes cannot establish a normal session: a mismatched cluster key or identity."""
 
     CLUSTER_KEY = "cluster key"
     IDENTITY = "identity"
@@ -177,7 +185,7 @@ class Rejection(Enum):
 
 @dataclass(slots=True)
 class Initiation:
-    """An init from this node that has not been answered yet."""
+    """A handshake that this node has started and that the peer has not answered yet."""
 
     pair: Pair
     index: int
@@ -236,7 +244,7 @@ class Pair:
     def __init__(
         self, peer: NodeId, identity: bytes, static: X25519PrivateKey, removed: Tombstone | None = None
     ) -> None:
-        """Raises WireError if `identity` is not a usable X25519 public key."""
+        """Set up the state for one peer. Raises WireError if `identity` is not a valid X25519 public key."""
         self.peer = peer
         self.identity = identity
         self.static_shared = shared_secret(static, identity)
@@ -273,7 +281,8 @@ class Pair:
     def reject(self, reason: Rejection, now: float) -> None:
         """Record why a handshake failed.
 
-        A recent identity failure takes precedence, because a wrong identity also makes the cluster key check fail.
+        A cluster key failure does not overwrite a recent identity failure. A wrong identity also makes the cluster key
+        check fail, so the identity is the real cause.
         """
         if reason is Rejection.IDENTITY or self.last_rejection(now) is not Rejection.IDENTITY:
             self._rejection = reason, now
@@ -286,17 +295,17 @@ class Pair:
         return [s for s in (self.current, self.previous, *self.pending.values()) if s is not None]
 
     def forget_exchanged_keys(self) -> None:
-        """Forget the keys exchanged so far, because one of the two processes or its keys have been replaced."""
+        """Reset the key exchange with this peer, because one of the two nodes has restarted or replaced its keys."""
         self.confirmed_keys.clear()
         self.newest_confirmed = None
         self.has_sender_key = False
         self.partial_cluster_key = None
 
     def is_replay(self, incarnation: int, stamp: int) -> bool:
-        """Return True if an authentic init is a replay.
+        """Return True if an authenticated handshake request is a replay.
 
-        An init is a replay if its stamp is not higher than the last stamp from the same process, or if a later process
-        has replaced that process.
+        It is a replay if `stamp` is no higher than the last stamp from the same process. It is also a replay if it
+        comes from a process that has since been replaced by a restart.
         """
         if incarnation == self.incarnation:
             return stamp <= self.stamp
@@ -305,11 +314,13 @@ class Pair:
         return any(s.incarnation == incarnation and stamp <= s.stamp for s in self.pending.values())
 
     def on_init(self, incarnation: int, stamp: int, now: float) -> None:
-        """Detect a cloned peer: one process uses the current session while another one keeps starting handshakes.
+        """Check whether a handshake request shows that the peer has been cloned, and record the time if so.
 
-        A restarted peer also has a new incarnation, but in that case the previous process is silent.
+        The peer counts as cloned if one process uses the current session while another keeps starting handshakes. After
+        a normal restart, the old process sends nothing more.
 
-        stamp: the stamp of the init. The init counts only if its stamp has increased, because inits can be replayed.
+        stamp: the request's counter. A request counts only if its stamp is higher than the previous one, because an
+               attacker could replay old requests.
         """
         if self.current is None or incarnation == self.current.incarnation:
             return
@@ -322,20 +333,23 @@ class Pair:
                 self.cloned_at = now
 
     def pending_to_evict(self) -> PeerSession:
-        """Return the pending session to evict to make room for another.
+        """Return the pending session to evict when there are too many.
 
-        An attacker can replay any number of inits from processes that have ended, and a replay from an unknown process
-        cannot be recognized. Such inits have lower stamps than those from the running process, so the sessions with the
-        highest stamps are kept. A process whose ring sequence number was lost from disk also has low stamps. It can use
-        the remaining slots, from which the oldest session is evicted.
+        This is the oldest one, except that the KEPT_NEWEST sessions with the highest stamps (request counters) are
+        protected.
+
+        An attacker can create pending sessions by replaying handshake requests from the peer's earlier processes. Those
+        requests have lower stamps than current ones, so they cannot displace the running process's sessions. A peer
+        that has lost its ring sequence file also sends low stamps, but it can still use the unprotected slots.
         """
         newest = sorted(self.pending.values(), key=lambda session: session.stamp)[-KEPT_NEWEST:]
         return next(session for session in self.pending.values() if session not in newest)
 
     def establish(self, session: PeerSession, me: NodeId, now: float) -> list[PeerSession]:
-        """Make a confirmed session the current one, or the previous one if the current session is preferred.
+        """Make a confirmed session the current one, unless the existing current session takes precedence.
 
-        Return the sessions that have ended. The caller must remove them from its table.
+        The session that is not chosen is kept as the previous one. Return the sessions that have ended, which the
+        caller must remove from its session table.
         """
         ended = self._outdated_by(session)
         for over in (session, *ended):
@@ -368,15 +382,15 @@ class Pair:
         return ended
 
     def _outdated_by(self, session: PeerSession) -> list[PeerSession]:
-        """Return the pending sessions that must end now that `session` is confirmed.
+        """Return the pending sessions that are obsolete now that `session` is confirmed.
 
-        If this node was the responder, the peer's process was still running after this node answered its init. Inits
-        answered earlier came from the same process, which has moved on, or from an earlier process. Sessions whose
-        inits were answered later stay, because only a later process can confirm them.
+        If the peer started the handshake, all sessions that it requested before `session` are obsolete. They came from
+        the same process or an earlier one. Sessions requested later are kept, because they may belong to a newer
+        process.
 
-        If this node was the initiator, the order of the sessions is unknown. If the response shows a new incarnation,
-        the sessions of all other incarnations end. If one of those processes is still running, it starts another
-        handshake.
+        If this node started the handshake, the order of the sessions is unknown. Sessions are then obsolete only if the
+        response came from a new process of the peer and they belong to a different process. If that other process is
+        still running, it will start another handshake.
         """
         if not session.initiator:
             return list(takewhile(lambda other: other is not session, self.pending.values()))

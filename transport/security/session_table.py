@@ -1,7 +1,8 @@
 """Starts and answers handshakes, and holds the sessions with all peers.
 
-docs/internals/security-protocol.md describes the protocol. No matter what arrives, the table holds at most 64 removed
-nodes and, for each peer, 8 answered inits, 8 unanswered inits and 2 sessions.
+docs/internals/security-protocol.md describes the protocol. Memory use is bounded, regardless of what peers send. The
+table holds at most 64 removed nodes. For each peer, it holds at most 2 established sessions, 8 pending handshakes
+started by the peer, and 8 started by this node.
 """
 
 from __future__ import annotations
@@ -77,7 +78,9 @@ class SessionTable:
         now: float,
         birth: int,
     ) -> None:
-        """birth: see PacketProtection.
+        """Create a table with no peers.
+
+        birth: a number from this node's disk that increases each time the node starts (see PacketProtection).
 
         Raises BadArgument if the private key is not 32 bytes long.
         """
@@ -98,9 +101,9 @@ class SessionTable:
         self.start_incarnation(now)
 
     def start_incarnation(self, now: float) -> None:
-        """End all sessions and handshakes and choose a new incarnation.
+        """End all sessions and handshakes, and choose a new random id (incarnation) for this process.
 
-        Called at startup, and when counters can no longer be trusted.
+        Called at startup, and when the packet counters can no longer be trusted.
         """
         self._incarnation = int.from_bytes(self._entropy(8), "big")
         self._gate = HandshakeLimiter(self._entropy, now)
@@ -133,7 +136,10 @@ class SessionTable:
         )
 
     def make_init(self, pair: Pair, link: LinkId, now: float) -> bytes | None:
-        """Return a HANDSHAKE_INIT for this link, or None if none is due or the last one is too recent."""
+        """Return a HANDSHAKE_INIT message to send on `link`.
+
+        Return None if no handshake is due, or if the previous message on this link was sent too recently.
+        """
         if now - pair.last_init_at.get(link, float("-inf")) < INIT_INTERVAL:
             return None
         if not self.is_handshake_due(pair, now):
@@ -195,10 +201,10 @@ class SessionTable:
         return session
 
     def _count_unexpected_response(self, response: Response) -> None:
-        """Count a response that matches no open initiation.
+        """Count a handshake response that matches no outstanding request.
 
-        Inits are sent on all links, so every response after the first arrives too late. For each init, only the first
-        late response counts as a duplicate.
+        Requests are sent on all links, so extra responses are normal. The first extra response to a request counts as a
+        duplicate, and any other response as `unknown_sender`.
         """
         pair = self.pairs.get(response.sender)
         if pair is not None and response.receiver_index in pair.answered_elsewhere:
@@ -208,7 +214,10 @@ class SessionTable:
             self._dropped.unknown_sender += 1
 
     def receive_cookie(self, data: bytes, now: float) -> None:
-        """Store the cookie that an overloaded peer requires in the next init. Raises WireError for malformed data."""
+        """Store the cookie that an overloaded peer requires in the next handshake request.
+
+        Raises WireError if the datagram is malformed.
+        """
         initiation = self.initiations.get(handshake.decode_cookie_index(data))
         if initiation is None:
             self._dropped.unknown_sender += 1
@@ -229,10 +238,12 @@ class SessionTable:
     # ---- handshakes started by peers
 
     def receive_init(self, data: bytes, link: LinkId, source: Address, now: float) -> None:
-        """Answer a peer's init with a response or a cookie, or drop and count it. Raises WireError if it is malformed.
+        """Answer a peer's handshake request with a response or a cookie, or drop the request and count the drop.
 
-        The checks run in order of cost: sender and cluster key, mac1 (a hash), the rate limit, one curve operation, the
-        stamp. The new session is pending and does not affect existing ones.
+        The cheapest checks run first: the sender and cluster key, mac1 (a hash), the rate limit, one elliptic-curve
+        operation, and finally the replay check. The new session is pending and does not affect existing sessions.
+
+        Raises WireError if the datagram is malformed.
         """
         init = Init.decode(data)
         pair = self.pairs.get(init.sender) or self.removed_pairs.get(init.sender)
@@ -306,10 +317,10 @@ class SessionTable:
     # ---- the list of peers
 
     def reconfigure(self, peers: dict[NodeId, bytes]) -> list[Pair]:
-        """Replace the list of peers. Return the pairs that were removed; their sessions have ended.
+        """Replace the list of peers, and return the `Pair` of each peer that was dropped.
 
-        A node that is listed again no longer counts as removed. Raises BadArgument and changes nothing if an identity
-        is not a usable key.
+        The sessions with dropped peers are ended. A removed node that is listed again no longer counts as removed.
+        Raises BadArgument, without changing anything, if a peer's identity is not a valid public key.
         """
         wanted: dict[NodeId, Pair] = {}
         for peer in sorted(peers):
@@ -324,7 +335,7 @@ class SessionTable:
         return gone
 
     def remove(self, peer: NodeId, date: int, by: str) -> list[Pair]:
-        """Remove a peer and store a tombstone for it. Return the removed pair in a list, empty if there was none."""
+        """Remove a peer and record its removal. Return a list with the peer's `Pair`, or [] for an unknown peer."""
         pair = self.pairs.pop(peer, None)
         if pair is None:
             return []
@@ -333,9 +344,9 @@ class SessionTable:
         return [pair]
 
     def add_tombstone(self, peer: NodeId, identity: bytes, date: int, by: str) -> None:
-        """Store a tombstone for a removed node.
+        """Record that a node has been removed from the cluster.
 
-        Raises BadArgument if the node is listed or its identity is not a usable key.
+        Raises BadArgument if the node is still configured, or if `identity` is not a valid public key.
         """
         if peer in self.pairs or peer == self.me:
             raise BadArgument(f"node {peer} is still in the configuration")
@@ -361,7 +372,7 @@ class SessionTable:
             self.sends.append(SecuritySend(peer, link, address, data))
 
     def expire(self, now: float) -> float:
-        """Remove expired sessions and initiations. Return the time at which the next one expires."""
+        """Remove expired sessions and unanswered handshake requests. Return the time of the next expiry."""
         times = [float("inf")]
         for pair in (*self.pairs.values(), *self.removed_pairs.values()):
             for session in pair.expire(now):

@@ -1,7 +1,7 @@
-"""Chooses the reference value against which the token encodes the members' progress values (*claims*).
+"""Chooses the base value for encoding the members' progress values (*claims*) in the token.
 
-The choice ensures that one extreme claim cannot push the others out of range. The encoding is described in
-docs/internals/totem-protocol.md under "Token".
+The token stores each claim as an offset from this base. The base is chosen so that one extreme claim cannot push the
+others out of range. docs/internals/totem-protocol.md describes the encoding under "Token".
 """
 
 from __future__ import annotations
@@ -10,10 +10,11 @@ REACH = 1 << 31  # half the u32 range of distances, which leaves room for claims
 
 
 def claims_head(claims: list[int | None], own: int | None) -> int:
-    """Return the reference claim: the one that has the most claims within REACH below it, or 0 if there are no claims.
+    """Return the base value for encoding the members' progress values (`claims`), or 0 if there are none.
 
-    A claim above the reference or too far below it is not encoded, so an absurd claim affects only the member that made
-    it. If several claims tie, those whose range includes this node's own claim are preferred, then the lowest one.
+    The token can encode only values from base - REACH to base. Each claim is tried as the base, and the one whose range
+    covers the most claims is chosen. An extreme claim thus affects only the member that made it. In a tie, a range that
+    covers this node's claim (`own`) is preferred, and then the lowest base.
     """
     present = [claim for claim in claims if claim is not None]
     if not present:

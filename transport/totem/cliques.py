@@ -1,13 +1,12 @@
 """Determines which nodes form a ring, based on the reachability reports of all nodes.
 
-Nodes that have the same reports compute the same result. A clique is a set of nodes that all reach each other in both
-directions. The best clique forms a ring, then the best one among the remaining nodes, and so on. The best clique is the
-one with the most votes. Ties are broken by the most members of the last primary, then the most nodes, then the lowest
-ids.
+A clique is a set of nodes that all reach each other in both directions. The best clique forms a ring, then the best one
+among the remaining nodes, and so on. The best clique is the one with the most votes. Ties go to the clique with the
+most members of the store's last primary partition, then the most nodes, then the lowest node ids.
 
-Nodes with the same neighbors are treated as one, which leaves only a few groups even in a split network. The search is
-therefore exact for any realistic network. If it reaches STEPS steps, it returns the best clique found so far. The
-search order is fixed, so the result is the same on every node even in that case.
+The search treats nodes with the same neighbors as one group, which leaves only a few groups even in a split network. It
+therefore finds the best clique in any realistic network. After STEPS steps, it stops and returns the best clique found
+so far. The search order is fixed, so nodes with the same reports always compute the same result.
 """
 
 from __future__ import annotations
@@ -26,12 +25,10 @@ _BITS = 40
 
 
 def find_clique(me: NodeId, edges: Edges, weights: Mapping[NodeId, Weight]) -> tuple[NodeId, ...]:
-    """Return the node ids of the clique that contains `me`, sorted.
+    """Return the sorted node ids of the clique that contains `me`. Only nodes connected to `me` are considered.
 
-    edges:   symmetric, without self-loops.
-    weights: one for every node.
-
-    Only nodes connected to `me` are considered.
+    edges:   the neighbors of each node. The relation must be symmetric, and no node may be its own neighbor.
+    weights: for every node, its votes, and 1 if it belonged to the store's last primary partition (otherwise 0).
     """
     component = {me}
     todo = [me]

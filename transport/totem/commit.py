@@ -44,7 +44,7 @@ class Commit:
         self.resend_at = now
 
     def forward(self, now: float) -> None:
-        """Pass the token to the successor."""
+        """Pass the commit token to the next member of the new ring."""
         self.token.hop += 1
         self.frame = self.token.encode()
         self.resend_at = now + self._ctx.config.token_retransmit
@@ -56,7 +56,7 @@ class Commit:
         self.resend_at = now + self._ctx.config.token_retransmit
 
     def is_second_round(self, token: CommitToken) -> bool:
-        """Return True if `token` is this attempt's commit token in its second round, with all entries filled in."""
+        """Return True if `token` is this phase's commit token on its second rotation, with all entries filled in."""
         index = self.members.index(self._ctx.me)
         return (
             token.ring_id == self.ring_id
@@ -68,7 +68,7 @@ class Commit:
 
 
 def issue_commit_token(ctx: RingContext, views: Views, clique: tuple[NodeId, ...], seq: int) -> CommitToken:
-    """Return a new commit token for a ring of `clique`, with the expected incarnation of each member."""
+    """Return a commit token for a new ring with the members in `clique`, listing each one's expected incarnation."""
     entries = []
     for node in clique:
         offer = views.offers.get(node)
@@ -78,7 +78,10 @@ def issue_commit_token(ctx: RingContext, views: Views, clique: tuple[NodeId, ...
 
 
 def matches_offer(token: CommitToken, me: NodeId, clique: tuple[NodeId, ...], views: Views) -> bool:
-    """Return True if a first-round token has the same members and incarnations as the ring that this node offers."""
+    """Return True if a commit token on its first rotation describes the ring that this node has proposed.
+
+    Both the members and their incarnations must match.
+    """
     return (
         token.members == clique
         and token.hop == token.members.index(me)

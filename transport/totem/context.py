@@ -53,11 +53,12 @@ class RingContext:
 
 @dataclass(slots=True)
 class Installed:
-    """The last ring this node installed, from which every recovery attempt starts.
+    """The last ring that this node installed. Every recovery attempt starts from this state.
 
     incarnations: the members' incarnations. Like `stamps`, they come from the ring's commit token.
-    obligations:  nodes whose messages this node must deliver even after a gap, because it reported in a recovery
-                  attempt that it had them all. Kept until the next ring is installed.
+    obligations:  the nodes whose messages this node must deliver even after a gap in the sequence. This node has
+                  confirmed, in an earlier recovery attempt, that it has all their messages. The set is kept until
+                  the next ring is installed.
     """
 
     ring: Ring

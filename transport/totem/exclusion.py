@@ -1,12 +1,14 @@
 """Delays any ring that excludes members of the previous ring until those members' quorum leases have expired.
 
-A node Q *echoes* a node X in two ways: by passing on a token or commit token of a ring that contains X, or by including
-the ring id in a pong to X. X's quorum verdict is valid for at most 0.8 * T_excl after X sent the message that Q echoed.
-After its last echo of X, Q waits for T_excl before it installs a ring without X. By then, X's verdict has expired. Two
-kinds of nodes can be excluded immediately: those that have announced since the last echo that they are leaving, and
-those that have certainly restarted since then (Views.is_replaced).
+A node's quorum lease is renewed by acknowledgements from other nodes, called *echoes*. Node Q sends an echo to node X
+in two ways: by forwarding a token or commit token of a ring that contains X, or by sending X a pong with the ring id.
 
-A new process does not know what its predecessor echoed, so it treats its own start as an echo of every configured node.
+T_excl is the exclusion time. X's lease ends at most 0.8 * T_excl after X sent the message that Q acknowledged. After
+its last echo to X, Q waits for T_excl before it installs a ring without X. By then, X's lease has expired. Q need not
+wait if X has announced its departure since that echo, or is known to have restarted (Views.is_replaced).
+
+A restarted process has no record of earlier echoes. It therefore assumes that it sent one to every configured node at
+startup.
 """
 
 from __future__ import annotations
@@ -23,10 +25,10 @@ from transport.totem.views import Views
 class ExclusionTime:
     """The exclusion time (T_excl): how many seconds to wait before a silent node may be excluded from the ring.
 
-    A reduction is delayed, because quorum leases granted earlier may be valid for up to 0.8 of the old time.
+    A reduction takes effect only after a delay, because existing quorum leases may last for up to 80% of the old time.
 
     longer: the exclusion time before the reduction.
-    until:  when `longer` ceases to apply.
+    until:  when the reduction takes effect.
     """
 
     current: float
@@ -38,7 +40,10 @@ class ExclusionTime:
         self.current = max(self.current, seconds)
 
     def reduce(self, seconds: float, now: float) -> None:
-        """Lower the exclusion time to `seconds`, because new leases expire sooner. Never raise it."""
+        """Lower the exclusion time to `seconds`, unless it is already at most that long.
+
+        The old value still applies until the quorum leases that depend on it have expired.
+        """
         if seconds < self.current:
             self.longer = max(self.current, self.longer if now < self.until else 0.0)
             self.until = now + self.longer
@@ -46,9 +51,9 @@ class ExclusionTime:
 
 
 class Echoes:
-    """Records when this node last echoed each other node, that is, sent something that may renew its quorum lease.
+    """Records, for each peer, when this node last sent an *echo*: a message that may renew the peer's quorum lease.
 
-    The incarnation of the echoed node is recorded too (None if unknown).
+    The peer's incarnation at that time is recorded too (None if unknown).
     """
 
     __slots__ = ("_last",)
@@ -57,18 +62,20 @@ class Echoes:
         self._last: dict[NodeId, tuple[float, int | None]] = {node: (now, None) for node in nodes if node != me}
 
     def record(self, node: NodeId, incarnation: int, at: float) -> None:
-        """Record the time at which this incarnation of `node` was echoed.
+        """Record that this node may have renewed the quorum lease of `node` at the time `at`.
 
-        For the same incarnation, times earlier than the stored one are ignored.
+        The call is ignored if a later time is already stored for the same incarnation.
         """
         last = self._last.get(node)
         if last is None or last[1] != incarnation or at > last[0]:
             self._last[node] = (at, incarnation)
 
     def install_allowed_at(self, members: Iterable[NodeId], views: Views, exclusion: float) -> float:
-        """Return the earliest time at which a ring of exactly `members` may be installed.
+        """Return the earliest time at which a ring of `members` may be installed.
 
-        exclusion: T_excl in seconds.
+        By that time, the quorum leases of all excluded nodes have expired.
+
+        exclusion: how many seconds to wait after this node last renewed an excluded node's lease.
         """
         inside = set(members)
         when = 0.0

@@ -25,14 +25,14 @@ def initial_window(config: TotemConfig, others: int) -> int:
 
 
 def next_window(config: TotemConfig, others: int, window: int, sent: int, took: float) -> int:
-    """Return how many bytes all members together may send in the next rotation.
+    """Return how many bytes all members together may send in the next token rotation.
 
-    window: the result for the last rotation.
+    The limit shrinks when rotations are slow, because each member sends a separate copy to every other member. Data
+    that three nodes send in 10 ms could take a 64-node ring long enough to trigger the token timeout.
+
+    window: the limit for the last rotation, in bytes.
     sent:   bytes sent in the last rotation.
     took:   the duration of the last rotation in seconds.
-
-    Each member sends a separate copy to every other member. An amount that three nodes can send in 10 ms could delay
-    the token of a 64-node ring so much that the token counts as lost.
     """
     share = config.token / _SLOW
     if took > share or 2 * sent >= window:
@@ -52,17 +52,17 @@ def allowance(
     unstable_bytes: int,
     least: int,
 ) -> int:
-    """Return how many bytes may be sent in this visit, including retransmissions.
+    """Return how many bytes this member may send while it holds the token, including retransmissions.
 
-    window:            the result of `next_window`.
+    window:            the limit for all members together in one rotation (see `next_window`).
     sent_by_others:    bytes that the other members sent in the last rotation.
-    backlog_of_others: bytes waiting at the other members.
-    backlog:           bytes waiting at this member.
+    backlog_of_others: bytes queued at the other members.
+    backlog:           bytes queued at this member.
     unstable_frames:   the number of frames not known to have reached every member. If there are too many, nothing new
                        may be sent, so that a slow member does not fill the other members' memory.
     unstable_bytes:    the total size of these frames.
-    least:             the size of one frame. A member may always send that much unless too many frames are unstable, so
-                       no member starves.
+    least:             the size of one frame. To prevent starvation, a member may always send this much, unless too many
+                       frames are unstable.
     """
     if unstable_frames >= UNSTABLE_FRAMES or unstable_bytes >= 4 * config.window_bytes:
         return 0

@@ -1,15 +1,18 @@
-"""Runs the gather phase: exchanges joins until all members of a clique offer the same ring.
+"""Runs the gather phase, in which nodes exchange join messages until they agree on the members of a new ring.
 
-Every node sends all its views (views.py) and computes its clique (cliques.py). It offers that clique, together with the
-members' incarnations. Consensus is reached when all members make the same offer. The member with the lowest id then
-issues the commit token. A changed offer is sent immediately; in a larger cluster, some jitter keeps the nodes from all
-sending at the same time. Offers are repeated at an interval that grows from `join` to four times that value.
-A large cluster sends fewer joins (pace.py).
+Every node sends the latest known state of all nodes (views.py). From these states, it computes its *clique*: a set of
+nodes that all reach each other (cliques.py). It offers that clique as the new ring, together with the members'
+incarnations. Consensus is reached when all members make the same offer. The member with the lowest id then issues the
+commit token.
 
-Gathering terminates for every reachability graph. The clique depends only on the reachability rows in the joins, so all
-nodes compute the same clique once the rows stop changing. A node that does not agree within `consensus` is *suspended*:
-it is removed from this node's published row for a period that doubles each time. This makes all nodes compute the same
-clique again. An unreachable node does not appear in any row, so no node waits for it.
+A changed offer is sent immediately. In a larger cluster, jitter keeps the nodes from all sending at the same time.
+Offers are repeated at an interval that grows from the `join` timeout to four times that value. A large cluster sends
+fewer join messages (pace.py).
+
+Gathering terminates however the network is split. The clique depends only on the reachability that the nodes report, so
+all nodes compute the same clique once the reports stop changing. No node waits for an unreachable node, because no
+report lists it. A node that does not agree within the `consensus` timeout is *suspended*: this node reports it as
+unreachable, for a period that doubles each time. All nodes then compute the same clique again.
 """
 
 from __future__ import annotations
@@ -40,9 +43,9 @@ class SuspendedNodes:
         self._count: dict[NodeId, int] = {}
 
     def suspend(self, node: NodeId, base: float, now: float, longest: float = SUSPENSION_MAX) -> bool:
-        """Suspend a node for `base` seconds. The period doubles each time, up to `longest`.
+        """Suspend a node for `base` seconds. Each further suspension lasts twice as long, up to `longest`.
 
-        Return True if the suspension should be logged, which is the case for the node's 1st, 2nd, 4th, 8th and so on.
+        Return True if the suspension should be logged. Only a node's 1st, 2nd, 4th, 8th, ... suspensions are logged.
         """
         count = self._count[node] = self._count.get(node, 0) + 1
         self._until[node] = now + min(base * 2 ** min(count - 1, 16), longest)
@@ -115,7 +118,7 @@ class Gather:
         self._all_at = now  # from this time on, the next join goes to all nodes
 
     def update_clique(self, now: float) -> bool:
-        """Compute this node's clique. Return True if it has changed."""
+        """Recompute the members that this node proposes for the new ring. Return True if they have changed."""
         searches = self._views.searches
         clique = self._views.clique(self._ctx.nodes, (), self.started - FRESH)
         if self._views.searches != searches:
@@ -130,7 +133,7 @@ class Gather:
         return True
 
     def schedule_join(self, now: float) -> None:
-        """Schedule an early join to all nodes, because this node has something new to report."""
+        """Schedule a join message to all nodes as soon as possible, because this node has a change to report."""
         spread = JITTER_PER_NODE * len(self._ctx.nodes) if len(self._ctx.nodes) > 8 else 0.0
         self._interval = self._ctx.config.join
         self._all_at = min(self._all_at, self._pace.earliest(now + spread * self._ctx.random_fraction()))
@@ -139,8 +142,9 @@ class Gather:
     def take_join_targets(self, others: tuple[NodeId, ...], now: float) -> tuple[NodeId, ...]:
         """Return the recipients of the join message that is due, and schedule the next one.
 
-        In a large cluster, most repeated joins go only to the representative, which needs every offer, and to the last
-        few nodes that have not agreed. Any other node would spend time reading them and so delay the commit token.
+        In a large cluster, most repeated messages go only to the proposed member with the lowest id. If just a few
+        members have not agreed yet, they are included too. Other nodes do not need the repeats, and processing them
+        would delay the commit token.
         """
         ctx, gap = self._ctx, join_gap(self._ctx)
         to_all = now >= self._all_at or not gap
@@ -156,7 +160,7 @@ class Gather:
         return tuple(node for node in others if node == self.clique[0] or (len(missing) <= FEW and node in missing))
 
     def has_agreed(self, node: NodeId, now: float) -> bool:
-        """Return True if the last join from `node` belongs to this gather and offers exactly this node's clique."""
+        """Return True if the last join message from `node` is current and proposes the same members as this node."""
         offer = self._views.offers.get(node)
         return (
             offer is not None
@@ -172,7 +176,7 @@ class Gather:
         return now - offer.at > max(self._consensus_timeout(), 10 * self._ctx.config.join)
 
     def not_agreed(self, now: float) -> list[NodeId]:
-        """Return the members of this node's clique that have not agreed yet."""
+        """Return the proposed members of the new ring that have not yet agreed to this node's proposal."""
         return [node for node in self.clique if node != self._ctx.me and not self.has_agreed(node, now)]
 
     def deadline(self) -> float:
@@ -181,8 +185,9 @@ class Gather:
         return min(self.changed_at + timeout, max(self.started + 3 * timeout, self.changed_at + timeout / 4))
 
     def _consensus_timeout(self) -> float:
-        """Return the consensus timeout, plus the time by which rate limiting (pace.py) may delay two joins.
+        """Return the consensus timeout in seconds, plus the time for which two join messages may be rate-limited.
 
-        The first join reports changed reachability, and the second the resulting offer.
+        A node needs two such messages: one to report a change in reachability, and one to propose the resulting ring.
+        The rate limit is in pace.py.
         """
         return self._ctx.config.consensus + 2 * join_gap(self._ctx)

@@ -1,11 +1,11 @@
-"""Keeps nodes that fail again and again out of the ring until they have been reachable for a while.
+"""Keeps nodes that fail repeatedly out of the ring until they have been reachable for a while.
 
-Every failure and every return of a member stops all other members for about half a second. The first failure has no
-further effect. After each later one, the node must be reachable without interruption before it may return: first for
-HOLD_FIRST seconds, then twice as long each time, up to HOLD_MAX. Interruptions that are too short to make a member fail
-do not count. A node that has been a member for FORGET seconds starts afresh.
+Whenever a member fails or rejoins, all other members stall for about half a second. After its first failure, a node may
+rejoin at once. After its second, it is *held down*: it must stay reachable for HOLD_FIRST seconds before it may rejoin.
+This time doubles with each further failure, up to HOLD_MAX. Outages too short to count as a failure do not restart the
+timer. A node's failure count is reset once it has been a member for FORGET seconds.
 
-A node is held down only while the others have a quorum and a data majority without it (membership.py).
+A node is held down only while the other nodes have both quorum and a majority of the store's votes (membership.py).
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ class HoldDowns:
         self._interrupted.pop(node, None)
 
     def on_failed(self, node: NodeId, reachable: bool, now: float) -> float:
-        """Record that a member failed instead of leaving cleanly. Return its hold-down time in seconds."""
+        """Record that a member failed instead of leaving cleanly.
+
+        Return how many seconds the node must stay reachable before it may rejoin.
+        """
         if now - self._joined_at.pop(node, now) >= FORGET:
             self._failures.pop(node, None)
         self._failures[node] = self._failures.get(node, 0) + 1
@@ -55,18 +58,18 @@ class HoldDowns:
             self._until[node] = until
 
     def on_unreachable(self, node: NodeId, now: float) -> None:
-        """Interrupt a node's hold-down until the node is reachable."""
+        """Suspend a node's hold-down timer, because the node has become unreachable."""
         until = self._until.pop(node, None)
         if until is not None:
             self._interrupted[node] = now, until
 
     def forget_node(self, node: NodeId) -> None:
-        """Delete everything about a node that is no longer configured."""
+        """Delete the failure count and the timers of a node that is no longer configured."""
         for known in (self._failures, self._joined_at, self._until, self._interrupted):
             known.pop(node, None)
 
     def seconds(self, node: NodeId) -> float:
-        """Return how long a node must be reachable before it may return."""
+        """Return how many seconds a node must stay reachable before it may rejoin the ring."""
         again = self._failures.get(node, 0) - 1
         return min(HOLD_FIRST * 2 ** min(again - 1, 16), HOLD_MAX) if again > 0 else 0.0
 
@@ -78,7 +81,7 @@ class HoldDowns:
         return bool(over)
 
     def until(self, node: NodeId) -> float | None:
-        """Return the time until which a reachable node is held down, or None."""
+        """Return the time at which `node` may rejoin the ring, or None if its hold-down timer is not running."""
         return self._until.get(node)
 
     def nodes(self) -> frozenset[NodeId]:

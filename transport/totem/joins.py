@@ -1,11 +1,10 @@
-"""Encodes the Totem membership messages: the join, with its sender's view of the cluster, and the commit token.
+"""Encodes the Totem membership messages: the join message and the commit token.
 
-A join is sent in three cases:
-- While gathering (flag GATHERING), to offer a ring of exactly `clique`.
-- When leaving, with `left` set in the sender's own row.
-- In operation, to announce a changed row, or to detect possible merges with nodes outside the ring.
-
-Every join contains a row for each node that the sender has a view of.
+A join message contains the last known state (`View`) of each node, as far as its sender knows it. It is sent in three
+cases:
+- While gathering (flag GATHERING), to propose a ring of exactly the nodes in `clique`.
+- When the sender leaves, with `left` set in the sender's own state.
+- While a ring is operational, to announce a change in the sender's state, or to find outside nodes to merge with.
 """
 
 from __future__ import annotations
@@ -36,25 +35,25 @@ _ODD = bytes(char & 1 for char in range(256))  # maps the characters "0" and "1"
 
 @lru_cache(maxsize=4096)
 def _decode_bitmap(ids: tuple[NodeId, ...], bits: int) -> frozenset[NodeId]:
-    """Return the node ids in a bitmap. The results are cached, because joins repeat the same rows."""
+    """Return the node ids in a bitmap. Results are cached, because join messages often repeat the same bitmaps."""
     return frozenset(compress(ids, f"{bits:b}"[::-1].encode().translate(_ODD)))  # 5 times faster than a loop
 
 
 @dataclass(slots=True)
 class View:
-    """The state that a node reports about itself.
+    """The state that a node reports about itself in join messages.
 
-    incarnation: a random number that identifies its process.
-    birth:       the ring seq that was reserved on disk when the process started, capped at 32 bits. Joining a ring
-                 raises that number, so an incarnation with a higher birth started later. An equal or lower birth
-                 proves nothing, because the disk may have been lost.
-    stamp:       increases whenever the reported state changes.
-    row:         the nodes it can reach in both directions.
-    votes:       its votes; one less while it is unable to work.
-    ring:        the last ring it installed.
-    primary:     the last ring in which it was a member of the primary.
-    received_at: the time at which the reporting node last received a message from the described node, on this node's
-                 clock.
+    incarnation: a random number that identifies the node's process.
+    birth:       the ring sequence number found on disk when the process started, capped at 32 bits. A process with a
+                 higher value started later. An equal or lower value proves nothing, because the disk may have been
+                 lost.
+    stamp:       a counter that increases whenever the state changes.
+    row:         the peers that the node can reach in both directions.
+    votes:       the node's votes; one fewer while it is unable to work.
+    ring:        the last ring that the node installed.
+    primary:     the last ring in which the node belonged to the store's primary partition.
+    received_at: when the node's latest message was received, either here or by a peer that relayed this state. The time
+                 is converted to the local clock.
     """
 
     incarnation: int
@@ -83,10 +82,13 @@ class Join:
     views: dict[NodeId, View]
 
     def encode(self, now: float) -> bytes:
-        """Encode the join.
+        """Encode the join message.
 
-        The message takes 14 bytes, plus 2 per node, 14 per distinct ring, one bit per node for the clique, and 19 bytes
-        plus one bit per node for each row.
+        Its size is the sum of:
+        - 14 bytes for the header;
+        - 2 bytes per node, and 14 bytes per distinct ring id;
+        - a bitmap of the proposed members, with one bit per node;
+        - 19 bytes and another such bitmap for each `View`.
         """
         named = {self.sender, *self.views, *self.clique}
         seen = named.union(*(view.row for view in self.views.values()))
@@ -120,7 +122,10 @@ class Join:
 
     @classmethod
     def decode(cls, data: bytes, now: float) -> Join:
-        """Decode a join, and convert its ages to times on this node's clock. Raises WireError."""
+        """Decode a join message. Raises WireError if it is malformed.
+
+        The message contains the age of each `View`, which is converted to a time on this node's clock.
+        """
         if len(data) < _HEAD.size:
             raise WireError(f"join: {len(data)} bytes, expected at least {_HEAD.size}")
         _, flags, sender, max_seq, count, ring_count = _HEAD.unpack_from(data)
@@ -167,15 +172,16 @@ class Join:
 
 @dataclass(slots=True)
 class Entry:
-    """A member's entry in the commit token, with the state of its old ring.
+    """A member's entry in the commit token, which describes what the member received in its old ring.
 
-    The member fills in its entry during the first round.
+    The member fills in its entry during the token's first rotation.
 
-    stamp:       the stamp of its last join, so that later joins can be recognized.
-    aru, high:   the aru and the highest seq of the messages it has.
-    stable:      the seq up to which all members of its old ring are known to have everything.
-    obligations: a bitmap of the old ring's members, in node id order. This member must deliver the messages of the
-                 marked nodes even after a gap, because it once reported that it had them all.
+    stamp:       the counter in the member's last join message, so that later join messages can be recognized.
+    aru:         the sequence number up to which the member has received all messages.
+    high:        the highest sequence number that the member has received.
+    stable:      the sequence number up to which all members of the old ring are known to have all messages.
+    obligations: a bitmap of the old ring's members, in node id order. The member has confirmed that it has all messages
+                 from the marked nodes. It must deliver those messages even after a gap in the sequence.
     """
 
     node: NodeId
@@ -191,12 +197,12 @@ class Entry:
 
 @dataclass(slots=True)
 class CommitToken:
-    """A token that makes two rounds: one to collect the members' entries, and one to show all entries to all members.
+    """The token that sets up a new ring. Its encoded size is 21 bytes plus 57 per member.
 
-    It takes 21 bytes plus 57 per member.
+    It circulates twice: first to collect an entry from each member, then to distribute all entries to all members.
 
-    hop: increases by 1 each time the token is passed on. Member i receives the token at hop i and again at hop i +
-         number of members.
+    hop: increases by 1 each time the token is passed on. In a ring of n members, member i receives the token at hops i
+         and i + n.
     """
 
     ring_id: RingId

@@ -1,12 +1,14 @@
-"""Controls ring membership: all transitions between gather, commit, recovery and operation.
+"""Controls ring membership: all transitions between the following four phases.
 
-    gather       exchanges joins until all members of a clique offer the same ring   gather.py, views.py, cliques.py
-    commit       collects the state of the members' old rings                        commit.py
-    recovery     resends old messages; delivers nothing                              recovery.py
-    operational  orders and delivers messages                                        operational.py, ring.py
+    gather       exchanges join messages until the nodes agree on a new ring   gather.py, views.py, cliques.py
+    commit       collects the state of the members' old rings                  commit.py
+    recovery     resends old messages; delivers nothing                        recovery.py
+    operational  orders and delivers messages                                  operational.py, ring.py
 
-This node joins a ring only if every member has offered exactly this ring, its seq is reserved on disk, and the
-exclusion rule allows the ring to leave out the other nodes (exclusion.py).
+This node joins a ring only if all of these conditions hold:
+- Every member has proposed exactly this ring.
+- The ring's sequence number is reserved on this node's disk.
+- The nodes that the ring leaves out can no longer hold a quorum lease (exclusion.py).
 """
 
 from __future__ import annotations
@@ -34,7 +36,10 @@ Phase = Operational | Gather | Commit | Recovery
 
 
 class Membership:
-    """Tracks this node's current phase and its views of the other nodes. `installed` is the last installed ring."""
+    """Runs this node's membership state machine, and tracks the states that the other nodes have reported.
+
+    installed: the last ring that this node installed.
+    """
 
     def __init__(self, ctx: RingContext, ring_seq_reserved: int, now: float) -> None:
         self.ctx = ctx
@@ -92,7 +97,7 @@ class Membership:
         return phase.entries if isinstance(phase, Recovery) else []
 
     def pong_ring_id(self, peer: NodeId, now: float) -> RingId:
-        """Return the ring id for a pong (see Srp.pong_ring_id)."""
+        """Return the ring id to put in a pong to `peer`, or NO_RING if the pong must not renew its quorum lease."""
         installed = self.installed
         if installed is None or peer not in installed.incarnations:
             return NO_RING
@@ -135,16 +140,16 @@ class Membership:
             self.merging.evaluate_cliques(self.phase.ring.members, now)
 
     def process_joins(self, now: float) -> None:
-        """Process all joins and reachability changes received since the last call, if this node is gathering.
+        """Process all join messages and reachability changes since the last call, if this node is gathering.
 
-        In a large cluster, all nodes send joins at the same time. Choosing a clique takes far longer than reading a
-        join, so it is done only once for all received joins.
+        In a large cluster, all nodes send join messages at the same time. Choosing the new ring's members takes far
+        longer than reading a message, so the choice is made only once per batch.
         """
         if self.joins_pending:
             self.advance_gather(now)
 
     def _has_left_ring(self, join: Join, stamp: int) -> bool:
-        """Return True if this gathering join shows that its sender has left the current ring."""
+        """Return True if this join message shows that its sender has left the current ring to form a new one."""
         phase = self.phase
         if isinstance(phase, Operational):
             return stamp > phase.installed.stamps[join.sender]
@@ -153,7 +158,7 @@ class Membership:
         return stamp > entry.stamp and (entry.filled or join.clique != tuple(self._current_incarnations()))
 
     def make_join(self, gathering: bool, now: float) -> Join:
-        """Return a join that describes the current state."""
+        """Return a join message with the known states of all nodes, and the proposed or current ring members."""
         ctx, own = self.ctx, self.views.own
         own.received_at = now
         views = {node: view for node, view in self.views.table.items() if node in ctx.nodes}
@@ -180,7 +185,10 @@ class Membership:
         self.update_row(now)
 
     def on_key_exchanged(self, peer: NodeId, now: float) -> None:
-        """Clear the recorded failures of a node outside the ring, because the missing sender key explains them."""
+        """Clear the failed attempts to form a ring with `peer`, now that a key has been exchanged with it.
+
+        The missing key may have caused those failures. Do nothing if `peer` is already a member.
+        """
         if peer in self._current_incarnations():
             return
         self._clear_failures(peer)
@@ -190,9 +198,10 @@ class Membership:
             self.merging.evaluate_cliques(self.phase.ring.members, now)
 
     def set_self_sufficient(self, sufficient: bool, now: float) -> None:
-        """Record whether the members of the current ring have a quorum and a data majority without any other node.
+        """Record whether the current ring on its own has both quorum and a majority of the store's votes.
 
-        Only such a ring counts lost members as failed. To a minority, all other nodes would appear to have failed.
+        Only such a ring counts the loss of a member as that member's failure (hold_downs.py). A node in a minority
+        partition would wrongly conclude that all other nodes have failed.
         """
         sufficient = sufficient and isinstance(self.phase, Operational)
         if sufficient:
@@ -207,10 +216,11 @@ class Membership:
             self.update_row(now)
 
     def withdraw(self, now: float) -> None:
-        """Leave the ring temporarily, because this node is not receiving its messages and so stalls all members.
+        """Leave the ring temporarily, because this node is missing messages and is stalling the other members.
 
-        This node reports that it reaches no one, so the others form a ring without it. If they have a quorum, they keep
-        it out for longer each time (hold_downs.py). If they need its vote, it must return soon.
+        This node reports all peers as unreachable, so they form a ring without it. If the new ring has quorum, each
+        further withdrawal keeps this node out for longer (hold_downs.py). If not, this node rejoins soon, because its
+        vote is needed.
         """
         ctx = self.ctx
         self.suspended.clear_nodes((ctx.me,))
@@ -220,7 +230,7 @@ class Membership:
         self.enter_gather("messages do not arrive", now)
 
     def persisted(self, receipt: int, now: float) -> None:
-        """Record that a reserved ring seq is now on disk."""
+        """Record that a reservation of ring sequence numbers has been written to disk."""
         self.reserve.persisted(receipt)
         if self._lacks_ring_seq and self.reserve.covers(self.reserve.seen + 1):
             self._lacks_ring_seq = False
@@ -232,9 +242,10 @@ class Membership:
         self.merging.clear_failures(node)
 
     def update_row(self, now: float) -> None:
-        """Update the set of nodes that this node reports as reachable (its row), and publish any change.
+        """Update the set of peers that this node reports as reachable, and announce any change.
 
-        Suspended and held-down nodes are omitted. The set is empty while this node cannot join any ring.
+        The set omits peers that did not agree on a ring in time, and peers that are held down after repeated failures.
+        It is empty while this node cannot join any ring.
         """
         suspended = self.suspended.nodes()
         row = self.reachable.intersection(self.ctx.nodes) - {self.ctx.me} - suspended
@@ -249,10 +260,10 @@ class Membership:
         self.publish_view(now)
 
     def publish_view(self, now: float) -> None:
-        """Publish this node's changed view.
+        """Schedule a message that reports this node's changed state (its `View`) to the other nodes.
 
-        Other nodes use it to choose cliques, so they need it in every phase. Otherwise, a ring in operation would
-        repeatedly find a better clique, gather, and end up with the same members.
+        The other nodes need the current state even while a ring is operational. With outdated data, they would keep
+        forming new rings that have the same members as before.
         """
         self.views.on_own_change()
         if isinstance(self.phase, Gather):
@@ -280,7 +291,7 @@ class Membership:
     # Gather
 
     def _enter(self, phase: Phase, sentence: str) -> None:
-        """Change the phase. No other method does this."""
+        """Switch to another membership phase and log `sentence`. All phase changes go through this method."""
         if isinstance(self.phase, Operational):
             self.merging.on_operation_ended(self.phase.ring.members)
         self.phase = phase
@@ -311,7 +322,7 @@ class Membership:
         self.advance_gather(now)
 
     def advance_gather(self, now: float) -> None:
-        """Update the clique, send a join if one is due, and form the ring if all members agree."""
+        """Update the proposed ring members, send a join message if one is due, and form the ring if all agree."""
         self.joins_pending = False
         gather = self.phase
         if not isinstance(gather, Gather):
@@ -370,9 +381,10 @@ class Membership:
         self.advance_gather(now)
 
     def _suspend(self, nodes: list[NodeId], clique: tuple[NodeId, ...], now: float) -> bool:
-        """Suspend nodes that did not agree on a ring in time. Return True if the suspension should be logged.
+        """Temporarily treat `nodes` as unreachable, because they did not agree on a ring in time.
 
-        Repeated suspensions grow longer only if the rest of `clique` has a majority without these nodes.
+        Repeated suspensions grow longer only if the other proposed members in `clique` have a majority of the votes.
+        Return True if the suspension should be logged.
         """
         base = self.ctx.config.consensus
         longest = SUSPENSION_MAX if self.ctx.has_majority(set(clique).difference(nodes)) else base
@@ -394,7 +406,7 @@ class Membership:
         return when
 
     def _record_echoes(self, incarnations: dict[NodeId, int], at: float) -> None:
-        """Record that a token or commit token for a ring of these members was passed on."""
+        """Record that this node forwarded a token or commit token, which may renew these members' quorum leases."""
         for node, incarnation in incarnations.items():
             if node != self.ctx.me:
                 self._echoes.record(node, incarnation, at)
@@ -420,10 +432,10 @@ class Membership:
             self._check_commit_token(token, now)
 
     def _check_commit_token(self, token: CommitToken, now: float) -> None:
-        """Check a first-round commit token, and start the commit phase if the ring may be formed.
+        """Check a commit token on its first rotation, and start the commit phase if the ring may be formed.
 
-        The ring must be the one that this node offers, its seq must be reserved on disk, and the exclusion rule must
-        allow the ring to leave out the other nodes (exclusion.py).
+        The token must describe the ring that this node proposes, and the ring's sequence number must be reserved on
+        disk. Also, the nodes that the ring leaves out must no longer hold a quorum lease (exclusion.py).
         """
         gather = self.phase
         assert isinstance(gather, Gather)
@@ -441,7 +453,7 @@ class Membership:
         gather.retry_at = max(free_at, now + DISK_RETRY)
 
     def _start_commit(self, token: CommitToken, now: float) -> None:
-        """Write this node's entry and pass on the commit token. A single-member ring is installed immediately."""
+        """Add this node's entry to the commit token and forward it. Install a single-member ring immediately."""
         ctx = self.ctx
         self._attempted_seq = token.ring_id.seq
         self.reserve.observe(token.ring_id.seq)
@@ -470,9 +482,9 @@ class Membership:
                 phase.ring.accept_token(phase.ring.first_token(), now)
 
     def _reject_contradictions(self, token: CommitToken, now: float) -> bool:
-        """Suspend members that reported an impossible state for the last ring, and gather again.
+        """Suspend members whose commit token entry is inconsistent with this node's last ring.
 
-        Return True if there were any.
+        If there are such members, restart the gather phase and return True.
         """
         if self.installed is None:
             return False
@@ -489,9 +501,9 @@ class Membership:
         return True
 
     def install_ring(self, recovery: Recovery, now: float) -> Operational:
-        """Install the new ring and deliver the configuration changes.
+        """Install the new ring, and deliver the transitional and regular configuration changes.
 
-        By now, all members have the messages they need.
+        Call this once recovery has given all members the messages they need.
         """
         ctx, old, ring = self.ctx, self.installed, recovery.ring
         incarnations = recovery.incarnations
@@ -525,9 +537,9 @@ class Membership:
         return operational
 
     def _record_losses(self, left: tuple[NodeId, ...], joined: tuple[NodeId, ...], now: float) -> None:
-        """Record which members the new ring has lost without notice, and which it has gained.
+        """Record which members have disappeared without notice, and which have joined.
 
-        A node that failed to join also counts as lost, because the attempt interrupted the other members.
+        A node whose attempt to join failed also counts as lost, because the attempt interrupted the other members.
         """
         for node in self.merging.missed_nodes(self.members).union(left):
             view = self.views.table.get(node)
@@ -538,9 +550,10 @@ class Membership:
             self.hold_downs.on_joined(node, now)
 
     def forget_nodes(self, nodes: list[NodeId]) -> bool:
-        """Delete nodes that are no longer configured. Return True if any of them is in the current or next ring.
+        """Delete the membership state of nodes that are no longer configured.
 
-        Their echo times (exclusion.py) are kept, because a removed node may rely on its quorum lease until it expires.
+        Return True if any of them belongs to the current ring or to the ring being formed. The times of their last
+        lease renewals are kept (exclusion.py), because a removed node may use its quorum lease until it expires.
         """
         for node in nodes:
             self.views.forget_node(node)

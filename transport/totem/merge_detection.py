@@ -1,19 +1,24 @@
-"""Announces changes to this node's view, finds nodes to merge with, and limits repeated attempts.
+"""Announces changes in this node's state, finds nodes to merge with, and limits repeated merge attempts.
 
-A better clique does not trigger a gather immediately. When nodes return, their rows change one after another, and
-gathering too early would cause two merges. If a gather results in the same members as before, the next attempt with the
-same outside nodes is delayed. The delay doubles each time if the members have a majority. It ends early if one of these
-nodes restarts, becomes reachable again, exchanges a sender key with this node or starts gathering for the same ring, or
-if the ring changes.
+When a better ring becomes possible, this node waits briefly before it starts gathering. Returning nodes report their
+reachability one after another, so gathering too early would cause two merges instead of one.
 
-This node's row, votes and last primary affect which clique other nodes choose, so every change is announced to all
-nodes. Otherwise, a ring in operation would base its choice on data that turns out to be outdated in the next gather.
-For merge detection, each node outside the ring gets announcements from the member with the lowest id that can reach it.
-If all nodes are in the ring, no such announcements are sent.
+If a merge attempt ends with the same members as before, the next attempt with the same outside nodes is delayed. The
+delay doubles each time if the members have a majority. It ends early if the ring's members change, or if one of the
+outside nodes:
+- restarts or becomes reachable again;
+- exchanges a sender key with this node;
+- starts gathering for the same ring.
+
+Other nodes choose their ring based on this node's reachability, votes and last primary partition. Every change to these
+values is therefore announced to all nodes. Otherwise, an operational ring would start merges based on outdated data.
+
+To detect possible merges, each node outside the ring also gets periodic announcements. They come from the member with
+the lowest id that can reach that node. If all nodes are in the ring, no periodic announcements are sent.
 
 A ring can keep working even if two of its members cannot reach each other, because other members resend the messages
-that those two miss. After a while, this node gathers anyway, so that the rings depend only on current reachability and
-not on history.
+that those two miss. After a while, this node starts gathering anyway, so that membership depends only on current
+reachability and not on history.
 """
 
 from __future__ import annotations
@@ -45,11 +50,11 @@ _Outsiders = frozenset[tuple[NodeId, int]]  # nodes outside the ring, with their
 
 @dataclass(frozen=True, slots=True)
 class _Failure:
-    """A merge attempt that did not change the members.
+    """A record of failed attempts to merge with nodes outside the ring.
 
     count:      the number of failed attempts.
     not_before: the earliest time for the next attempt.
-    stamps:     the stamps of the outsiders' views at the last failure.
+    stamps:     the `View.stamp` of each outside node at the time of the last failure.
     """
 
     count: int
@@ -58,7 +63,7 @@ class _Failure:
 
 
 class MergeDetection:
-    """Manages the operational phase's timers for merging with outside nodes and for announcing changed views."""
+    """Schedules merges with nodes outside the operational ring, and announcements of this node's state."""
 
     __slots__ = (
         "_announce_at",
@@ -100,7 +105,7 @@ class MergeDetection:
         self._evaluate_at: float | None = None
 
     def on_installed(self, members: tuple[NodeId, ...], same_members: bool, now: float) -> None:
-        """Start the timers for a new ring.
+        """Start the announcement and merge detection timers for a newly installed ring.
 
         same_members: True if the ring has the same members and incarnations as the previous one.
         """
@@ -123,11 +128,11 @@ class MergeDetection:
         self._repeat = REPEAT
 
     def missed_nodes(self, members: tuple[NodeId, ...]) -> set[NodeId]:
-        """Return the nodes that the last gather was meant to add, but that are not in the new ring of `members`."""
+        """Return the nodes that the last merge attempt failed to add. `members` are the members of the new ring."""
         return {node for node, _ in self._tried or ()}.difference(members)
 
     def on_operation_ended(self, members: tuple[NodeId, ...]) -> None:
-        """Stop the timers, because the ring of `members` is no longer in operation."""
+        """Stop the announcement and merge timers, because the ring with these members is no longer operational."""
         clique = self._views.clique(self._ctx.nodes, members)
         self._tried = self._outsiders(clique, members) if clique != members else None
         self._merge_since = None
@@ -142,10 +147,10 @@ class MergeDetection:
         self._announce_at = earliest(self._announce_at, now + self._announce_delay())
 
     def _announce_delay(self) -> float:
-        """Return the seconds to wait before announcing this node's view.
+        """Return how many seconds to wait before announcing this node's state.
 
-        The announcement is not urgent if this node reaches exactly the ring's members. In a large ring, it then gets a
-        random delay. Otherwise, all announcements would coincide with the messages of the sync barrier and the store.
+        A large ring adds a random delay if this node reaches all other members and no other node. The delay keeps the
+        announcements from competing with synchronization and store messages.
         """
         gap = join_gap(self._ctx)
         if not gap or self._views.own.row | {self._ctx.me} != self._inside:
@@ -166,7 +171,7 @@ class MergeDetection:
         return frozenset((node, self._views.incarnation(node)) for node in clique if node not in members)
 
     def evaluate_cliques(self, members: tuple[NodeId, ...], now: float) -> None:
-        """Check for a better clique than the current ring, if the views have changed."""
+        """Schedule a gather if the nodes' latest states show that a better ring than the current one is possible."""
         if self._evaluated_version == self._views.version:
             return
         if self._unreached(members):
@@ -197,9 +202,9 @@ class MergeDetection:
             self._merge_at = max(self._merge_at, failure.not_before)
 
     def _offered_since(self, failure: _Failure, clique: tuple[NodeId, ...], now: float) -> bool:
-        """Return True if a node outside the ring has proposed exactly `clique` since the failed merge.
+        """Return True if a node outside the ring has proposed a ring of exactly `clique` since the failed merge.
 
-        Such a node will not wait long, so the merge should not be delayed.
+        That node will not wait long for agreement, so the next merge attempt should not be delayed.
         """
         since = now - self._ctx.config.consensus
         return any(
@@ -214,7 +219,7 @@ class MergeDetection:
         return sorted(set(members) - self._views.own.row - {self._ctx.me})
 
     def due_gather_reason(self, members: tuple[NodeId, ...], now: float) -> str | None:
-        """Return the reason to gather now, or None."""
+        """Return the reason for the log if it is time to start forming a new ring, otherwise None."""
         if self._evaluate_at is not None and now >= self._evaluate_at:
             self.evaluate_cliques(members, now)
         if self._give_up_at is not None and now >= self._give_up_at:
@@ -231,10 +236,10 @@ class MergeDetection:
     def announcement_targets(
         self, members: tuple[NodeId, ...], now: float, held_down: frozenset[NodeId] = frozenset()
     ) -> set[NodeId]:
-        """Return the nodes to which this node's view must be sent now.
+        """Return the nodes to which this node's state (its `View`) must be sent now.
 
-        A changed view is sent to all reachable nodes, a merge detection message only to those outside the ring. Nodes
-        that are held down get both. Otherwise, they would keep trying to join the ring.
+        A change of state goes to all reachable nodes. The periodic merge detection message goes only to nodes outside
+        the ring. The nodes in `held_down` get both messages, so that they stop trying to join.
         """
         to: set[NodeId] = set()
         if now < self._pace.earliest(now):

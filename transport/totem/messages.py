@@ -1,12 +1,15 @@
-"""Encodes the Totem messages of an installed ring: token, multicast, want and progress.
+"""Encodes the Totem messages of an installed ring: token, multicast, token request (want) and progress report.
 
-The membership messages are in joins.py. Every message starts with a u8 type, which the endpoint adds in the case of a
-progress report. Integers are big-endian. The fields are listed in docs/internals/totem-protocol.md. Decoders raise only
-WireError and check counts before allocating memory.
+The membership messages are in joins.py. Every message starts with a u8 type; for a progress report, the endpoint adds
+that byte. Integers are big-endian. The fields are listed in docs/internals/totem-protocol.md. Decoders raise only
+WireError, and check counts before allocating memory.
 
-For each member, in node id order, the token carries two u32 distances: from the member's aru up to `seq`, and from its
-progress claim up to `head` (0xFFFFFFFF: no claim). Entry i contains only values reported by member i itself, so a stale
-copy can be too low but never too high.
+For each member, in node id order, the token carries two u32 offsets:
+- the token's `seq` minus the member's aru (the sequence number up to which it has received all messages);
+- the token's `head` minus the member's progress value, or 0xFFFFFFFF if the member has none.
+
+A member's values originate only from that member and never decrease. A stale copy can thus be too low, but never too
+high.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ _NO_VALUE = (1 << 64) - 1
 
 
 def pack_ring(ring_id: RingId) -> bytes:
-    """Encode a ring id in 14 bytes: seq u64, representative u16, its incarnation u32."""
+    """Encode a ring id in 14 bytes: u64 sequence number, u16 representative, u32 representative's incarnation."""
     return RING_ID.pack(*ring_id)
 
 
@@ -62,12 +65,12 @@ def unpack_ring(data: bytes) -> RingId:
 
 
 def pack_mcast(wire_ring: bytes, seq: int, sender: NodeId, flags: int, *body: bytes | memoryview) -> bytes:
-    """Return a multicast frame: a 26-byte header and the parts of the body."""
+    """Return a multicast frame, which consists of a 26-byte header followed by the concatenated parts of `body`."""
     return b"".join((_MCAST.pack(MCAST, flags, sender, wire_ring, seq), *body))
 
 
 def mcast_head(frame: bytes) -> tuple[int, NodeId, bytes, int]:
-    """Return (flags, sender, encoded ring id, seq) of a multicast frame. Raises WireError."""
+    """Return (flags, sender, encoded ring id, seq) of a multicast frame. Raises WireError if the header is invalid."""
     if len(frame) < MCAST_HEAD:
         raise WireError(f"multicast: {len(frame)} bytes, expected at least {MCAST_HEAD}")
     _, flags, sender, wire_ring, seq = _MCAST.unpack_from(frame)
@@ -83,12 +86,13 @@ def mcast_sender(frame: bytes) -> NodeId:
 
 @dataclass(slots=True)
 class Token:
-    """The token, which gives its holder the right to multicast.
+    """The Totem token, which gives its holder the right to multicast.
 
-    It takes TOKEN_HEAD bytes plus 8 per member and 6 per request.
+    Its encoded size is TOKEN_HEAD bytes, plus 8 per member and 6 per retransmission request.
 
-    arus, claims: one value per member, in node id order.
-    rtr:          retransmission requests as (first seq, count).
+    arus:   for each member in node id order, the sequence number up to which it has received all messages.
+    claims: the members' progress values, in the same order.
+    rtr:    the retransmission requests, as (first seq, count) pairs.
     """
 
     ring_id: RingId
@@ -182,8 +186,7 @@ class Want:
 
     The request may be sent more than once. Members of other rings ignore it.
 
-    token_seq: the token_seq of the last token that the sender had. It shows the holder whether the token has visited
-               the sender since then.
+    token_seq: the hop count of the token when the sender last had it. The holder uses it to detect an outdated request.
     """
 
     ring_id: RingId
@@ -202,7 +205,10 @@ class Want:
 
 @dataclass(slots=True)
 class ProgressReport:
-    """A member's aru (all-received-up-to seq) and progress claim, sent while another member holds the idle token.
+    """A member's report of its progress, sent while another member holds the idle token.
+
+    aru:   the sequence number up to which the member has received all messages.
+    claim: the value that the member last passed to `Srp.set_progress`.
 
     The values never decrease, so a lost report is harmless.
     """

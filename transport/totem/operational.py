@@ -1,15 +1,18 @@
 """Runs an operational ring: passes, holds and requests the token, reports progress and delivers messages.
 
-The token circulates while any member has something to send, and for another LINGER seconds if members are replying to
-each other's messages. Otherwise, the last sender holds it (a *rest*) and can multicast new messages immediately.
+The token circulates while any member has something to send. If members are replying to each other's messages, it keeps
+circulating for another LINGER seconds. After that, the last sender holds the token and can multicast new messages
+immediately. This period is called a *rest*.
 
-A rest ends after QUIET seconds without new messages, or after `hold` seconds at most. It also ends when another member
-requests the token (a *want*), or when half of the flow control window is used. Messages that all members have
-acknowledged no longer count towards the window. A single sender of large messages therefore rarely has to wait for a
-token rotation.
+A rest ends in any of these cases:
+- The holder has had no new messages for QUIET seconds, or the rest has lasted `hold` seconds.
+- Another member requests the token by sending a *want* message.
+- Half of the flow control window is used. Messages that all members have acknowledged do not count, so a single sender
+  of large messages rarely has to wait for a token rotation.
 
-Rests are short while some member lacks a message or lags in its progress claim. They grow longer if rotations change
-nothing. On an idle ring, each rest lasts `hold` seconds and is followed by a rotation, which renews the quorum leases.
+Rests are short while a member is missing a message or its progress value lags behind. They grow longer if the token
+returns unchanged. On an idle ring, each rest lasts `hold` seconds and is followed by one rotation, which renews the
+quorum leases.
 """
 
 from __future__ import annotations
@@ -107,9 +110,9 @@ class Operational:
     # Input
 
     def on_mcast(self, flags: int, size: int, now: float) -> None:
-        """Schedule a progress report after a new multicast of `size` bytes, in case the token does not arrive soon.
+        """Schedule a progress report for a received multicast of `size` bytes, in case the token does not arrive soon.
 
-        The sender needs the report at once if it requested safe delivery, or has sent half of its per-visit limit.
+        The report is urgent if the sender has requested safe delivery, or has used half of `max_visit_bytes`.
         """
         self._unreported_bytes += size
         if 2 * self._unreported_bytes >= self.ring.config.max_visit_bytes and not (flags & CUT or self._busy):
@@ -121,7 +124,10 @@ class Operational:
             self._report_at = min(self._report_at, max(now, self._expected_return()))
 
     def on_want(self, want: Want) -> None:
-        """Handle another member's request for the token. Ignore it if its token_seq is more than one round ahead."""
+        """Handle another member's request for the token.
+
+        The request is ignored if its `token_seq` is more than one rotation ahead of this member's.
+        """
         ring = self.ring
         if want.ring_id == ring.ring_id and self._want_seq < want.token_seq <= ring.token_seq + len(ring.members):
             self._want_seq = want.token_seq
@@ -146,7 +152,10 @@ class Operational:
             self._shorten_rest(now, news)
 
     def set_claim(self, value: int | None, waiting: tuple[NodeId, ...], now: float) -> None:
-        """Set this member's progress claim. If only a few members are waiting for it, send it to them directly."""
+        """Set this member's progress value.
+
+        waiting: the members that are waiting for the value. If there are only a few, it is sent to them directly.
+        """
         ring = self.ring
         ring.my_claim = value
         ring.update_own_entries()
@@ -204,9 +213,9 @@ class Operational:
         self.continue_visit(now >= self._others_until, now)
 
     def continue_visit(self, alone: bool, now: float) -> None:
-        """Send waiting messages after Ring.start_visit(), then forward the token or hold it.
+        """Send the queued messages, then forward the token or hold it. Call this after Ring.start_visit().
 
-        alone: True unless other members are sending messages in quick succession.
+        alone: False if other members are actively sending. The token is then never held.
         """
         ring, backlog = self.ring, self._ctx.backlog
         token = ring.held
@@ -258,10 +267,11 @@ class Operational:
         return ring.stable < token.seq or any(claim is not None and claim < ring.head for claim in ring.claims)
 
     def _has_news(self) -> bool:
-        """Return True if the token may have new information for other members since it was last forwarded.
+        """Return True if the token has information that the other members may not have seen yet.
 
-        That is either a changed progress claim, or a safe multicast that was not yet stable (received by all members).
-        Members cannot deliver a safe multicast until they know that it is stable.
+        That is the case if a progress value has changed since this member last forwarded the token. It is also the case
+        if a multicast that requires safe delivery had not reached all members at that time. Members cannot deliver
+        such a multicast until they learn that everyone has it.
         """
         _, arus, claims = self._last_forwarded
         return self.ring.claims != claims or self.ring.safe_seq > min(arus, default=0)
@@ -291,9 +301,9 @@ class Operational:
             ring.flush()
 
     def _is_last_of_rest(self, now: float) -> bool:
-        """Return True if the token should be forwarded right after the messages that were just ordered.
+        """Return True if this member should stop holding the token once the current messages are sent.
 
-        It may then return in time for this member's next message.
+        Forwarding the token now lets it return in time for this member's next message.
         """
         window = self.ring.config.window_bytes
         return (
@@ -304,9 +314,10 @@ class Operational:
 
     @property
     def forward_early_at(self) -> float:
-        """The earliest time to forward a resting token if this node is awake anyway; infinity if no token rests here.
+        """The earliest time at which the idle token may be forwarded; infinity if this node does not hold it.
 
-        An idle node wakes up for pings anyway. If the token had its own timer, every node would wake up twice as often.
+        This time may be slightly before the deadline. An idle node can then forward the token when it wakes up to send
+        pings, which halves the number of wake-ups.
         """
         if self.ring.held is None:
             return inf
@@ -314,7 +325,7 @@ class Operational:
         return self._rest_until - (hold / 4 if self._quiet == hold else 0.0)
 
     def _finish_alone(self) -> None:
-        """End the visit on a single-member ring."""
+        """Finish processing the token in a ring that has only this member."""
         ring = self.ring
         ring.fresh.clear()
         ring.visit_bytes = 0
@@ -328,10 +339,10 @@ class Operational:
         self._log_lag(now)
 
     def _shorten_rest(self, now: float, news: bool) -> None:
-        """Schedule the held token to be forwarded earlier, because other members should get new information soon.
+        """Shorten the time for which this member holds the token, so that the others get new information sooner.
 
-        news: True if others may be waiting for the information. If one of them has sent something recently, the token
-              is forwarded soon even if this member still has messages to send.
+        news: True if other members may be waiting for that information. If so, and one of them has recently sent a
+              message, this member forwards the token soon even if it is still sending.
         """
         self._quiet = self._quiet_time()
         if news and now - self._others_at < SHARE_DELAY:
@@ -348,14 +359,15 @@ class Operational:
         return min(max(QUIET, 2 * self._sending_interval), QUIET_MAX)
 
     def _expected_return(self) -> float:
-        """Return the time by which a circulating token would be back. After that, another member probably holds it."""
+        """Return the time by which the token should be back, unless another member is holding it."""
         sent = self.ring.forwarded_at
         return sent + 1.5 * self._rotation + 0.0002 if sent is not None else 0.0
 
     def _earliest_want(self) -> float:
         """Return the earliest time at which this member may request the token.
 
-        The request should reach the last sender together with the token, so that this sender does not hold the token.
+        An idle token stops at the member that sent the last multicast. The request is timed to reach that member at the
+        same moment as the token, so that the token does not stop.
         """
         ring = self.ring
         sent, holder = ring.forwarded_at, ring.last_sender()
@@ -434,7 +446,10 @@ class Operational:
             self._ctx.log.warning(f"membership: lagging members are slowing down all others: {lagging}")
 
     def next_timeout(self, now: float) -> float | None:
-        """Return when the held token must be forwarded or the next token request or report is due; None if never."""
+        """Return the time of the next action: forwarding the token, requesting it, or sending a progress report.
+
+        Return None if nothing is scheduled.
+        """
         if not self.ring.others:
             return now if self._ctx.backlog else None
         if self.ring.held is not None:

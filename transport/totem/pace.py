@@ -1,9 +1,10 @@
-"""Limits how often a node of a large cluster sends joins and searches for cliques.
+"""Limits how often a node in a large cluster sends join messages and recomputes the ring's members.
 
-Every node reads the join of every other node, and each join lists what every node can reach. While many nodes start,
-reachability changes all the time. If every change were sent at once, reading the joins would delay the pings. Paths
-would then go down and cause more changes. A delayed join contains all changes so far, so no information is lost. Small
-clusters have no limit.
+Every node processes the join messages of all other nodes, and each message lists the reachability of every node. While
+many nodes are starting, reachability changes constantly. If every change were sent at once, processing the messages
+would delay the pings. Network paths would then be marked as down, which would cause even more changes.
+
+A delayed join message contains all changes so far, so no information is lost. Small clusters have no limit.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def join_gap(ctx: RingContext) -> float:
 
 
 class JoinPace:
-    """A token bucket that permits `burst` joins at once, and then one per `join_gap`."""
+    """A token bucket that permits `burst` join messages at once, and then one every `join_gap` seconds."""
 
     __slots__ = ("_burst", "_ctx", "_full_at")
 

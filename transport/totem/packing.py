@@ -66,9 +66,9 @@ class Backlog:
         return len(self._queue)
 
     def next_body(self, room: int) -> tuple[int, list[bytes | memoryview]] | None:
-        """Return the flags of the next multicast and the parts of its body, or None if nothing is waiting.
+        """Return the flags and body parts of the next multicast, or None if the queue is empty.
 
-        The body has at most `room` bytes.
+        room: the maximum size of the body in bytes.
         """
         queue = self._queue
         if not queue:
@@ -107,7 +107,10 @@ class Backlog:
         return flags, parts
 
     def take_completed(self) -> Submitted | None:
-        """Return the split message that the latest multicast body completed, or None. Each is returned only once."""
+        """Return the split message whose last piece was just returned by `next_body`, or None.
+
+        Each message is returned only once.
+        """
         completed, self._completed = self._completed, None
         return completed
 
@@ -133,13 +136,13 @@ class Unpacker:
         self.malformed = 0
 
     def unpack(self, sender: NodeId, flags: int, frame: bytes, start: int, joined: bytes | None = None) -> list[bytes]:
-        """Return the messages that this multicast completes, in order.
+        """Return the complete messages in this multicast, in order, including a split message that ends in it.
 
         start:  the offset of the body in the frame.
-        joined: the original of this node's own split message that ends here. It is returned to avoid reassembling it.
+        joined: the original of the split message, if this node sent it. It is returned instead of a reassembled copy.
 
-        If the body is malformed, the messages before the damage are still returned, and the error is counted. Every
-        member has the same bytes, so every member gets the same messages.
+        If the body is malformed, the error is counted, and the messages before the malformed part are still returned.
+        All members receive the same bytes, so they all get the same messages.
         """
         messages: list[bytes] = []
         position, end = start, len(frame)

@@ -1,15 +1,16 @@
 """Recovers the old ring's messages on the new ring, and delivers them in order when the old ring ends.
 
-Each old message that a member of the transitional set may lack is encapsulated and multicast again on the new ring.
-Messages up to the highest aru are resent by a member that has them all: the one with the lowest id. Each member resends
-any later messages that it has, unless another member has already done so. Received messages are stored directly in the
-old ring's window and stay there, however often recovery is interrupted.
+The *transitional members* are those that come from the same old ring. Each old message that one of them may lack is
+encapsulated and multicast again on the new ring. The member with the longest gap-free sequence of messages (the highest
+aru) resends from that sequence; in a tie, the member with the lowest id does. Each member resends any later messages
+that it has, unless another member has already done so. Received messages are stored directly in the old ring's window,
+so they survive an interrupted recovery.
 
-The token has two counters:
-- `pending` counts members that may still resend messages. When it reaches 0, the token's seq becomes the install seq,
-  and no new message is numbered until a member has installed the ring.
-- `ready` counts members that have everything up to the install seq. By incrementing it, a member commits to delivering
-  the transitional members' messages, even if this attempt fails.
+The token has two counters for recovery:
+- `pending` counts the members that may still resend messages. When it reaches 0, the token's sequence number is stored
+  in `install`. No further messages are sent until a member has installed the ring.
+- `ready` counts the members that have all messages up to `install`. A member that increments it must deliver the
+  transitional members' messages, even if this recovery attempt fails.
 
 When all members are ready, the ring may be installed.
 """
@@ -30,7 +31,10 @@ from transport.totem.window import SPAN
 
 
 class Recovery:
-    """A recovery attempt, from the complete commit token to the installed ring or the next gather."""
+    """The recovery phase, in which the members of a new ring exchange the missing messages of their old rings.
+
+    It starts when the commit token is complete, and ends when the ring is installed or abandoned.
+    """
 
     __slots__ = (
         "_commit",
@@ -51,8 +55,10 @@ class Recovery:
     )
 
     def __init__(self, ctx: RingContext, old: Installed | None, commit: Commit, now: float) -> None:
-        """old:    the last installed ring, or None before the first.
-        commit: the previous phase, whose token has all entries.
+        """Start the recovery phase.
+
+        old:    the last installed ring, or None if there has been none.
+        commit: the preceding commit phase, whose token contains the entries of all members.
         """
         self._ctx = ctx
         self._old = old
@@ -74,7 +80,7 @@ class Recovery:
         ctx.stats.recoveries_with_messages += bool(self._queue)
 
     def _plan_messages(self, old: Installed) -> None:
-        """Determine the transitional members and the old messages that this node resends."""
+        """Find the members that come from the same old ring, and queue the old messages that this node must resend."""
         together = [entry for entry in self.entries if entry.old_ring == old.ring_id]
         self.transitional = tuple(entry.node for entry in together)
         assert self._ctx.me in self.transitional
@@ -99,9 +105,9 @@ class Recovery:
             self.commit_resend_at = self._commit.resend_at
 
     def next_body(self, room: int) -> tuple[int, list[bytes | memoryview]] | None:
-        """Return the next old message to resend, or None.
+        """Return the next message of the old ring to resend, or None if there are no more.
 
-        The message may exceed `room` by one header. In that case, the link layer fragments it.
+        The message may be larger than `room` bytes by the size of one header. The link layer then fragments it.
         """
         assert self._old is not None or not self._queue
         while self._queue:
@@ -134,9 +140,9 @@ class Recovery:
             self._old.ring.window.add(seq, inner)
 
     def visit_token(self, now: float) -> bool:
-        """Process the received token.
+        """Process the received token, and return True if all members have finished recovery.
 
-        Return True if all members are ready. In that case, the ring must be installed before the visit continues.
+        In that case, the caller must install the ring before the token is forwarded.
         """
         ring = self.ring
         ring.delivered = ring.window.aru if ring.aru_cap is None else min(ring.window.aru, ring.aru_cap)
@@ -181,9 +187,9 @@ class Recovery:
         events.append(regular)
 
     def _deliver_rest(self, old: Installed) -> None:
-        """Deliver the remaining old messages in order, skipping gaps.
+        """Deliver the old ring's remaining messages in order, skipping any that are missing.
 
-        After the first gap, deliver only messages that all transitional members are certain to have.
+        After the first gap, deliver only messages that all members from the old ring are certain to have.
         """
         senders = set(self.transitional)
         for entry in self.entries:
@@ -200,9 +206,9 @@ class Recovery:
 
 
 def deliver_next(ctx: RingContext, installed: Installed, upto: int) -> bool:
-    """Deliver the next multicast of a regular configuration. Return False if none can be delivered yet.
+    """Deliver the ring's next multicast in sequence. Return False if it cannot be delivered yet.
 
-    There must be no gap before the multicast. A safe multicast must also be stable. Later multicasts wait for it.
+    A multicast that requires safe delivery waits until all members have received it, and holds up all later ones.
     """
     ring = installed.ring
     seq = ring.delivered + 1
@@ -234,7 +240,7 @@ def _deliver(ctx: RingContext, installed: Installed, seq: int, frame: bytes, tra
 
 
 def pack_obligations(nodes: set[NodeId], members: tuple[NodeId, ...]) -> int:
-    """Return `nodes` as a bitmap over the members of a ring, in node id order."""
+    """Encode `nodes` as a bitmap in which bit i stands for `members[i]`. `members` is sorted by node id."""
     return sum(1 << i for i, node in enumerate(members) if node in nodes)
 
 
@@ -245,9 +251,11 @@ def unpack_obligations(bits: int, members: tuple[NodeId, ...]) -> set[NodeId]:
 def is_contradictory(entry: Entry, old: Installed, entries: list[Entry]) -> bool:
     """Return True if a commit token entry reports an impossible state for this node's last ring.
 
-    A valid entry comes from a member of that ring with the same incarnation. Its aru includes every message that this
-    node has released, because all members had those messages. Its highest seq is at most SPAN above this node's aru.
-    Its `stable` does not exceed the aru of any transitional member.
+    A valid entry for that ring meets these conditions:
+    - Its node was a member of the ring, with the same incarnation.
+    - `entry.aru` covers every message that this node has freed. A message is freed only once all members have it.
+    - `entry.high` is at most SPAN above this node's aru (the end of its gap-free sequence of messages).
+    - `entry.stable` does not exceed the aru of any member that comes from that ring.
     """
     if entry.old_ring != old.ring_id:
         return False
@@ -262,7 +270,10 @@ def is_contradictory(entry: Entry, old: Installed, entries: list[Entry]) -> bool
 
 
 def make_entry(ctx: RingContext, old: Installed | None, stamp: int) -> Entry:
-    """Return this node's entry for a commit token: the state of the old ring, which is frozen until recovery ends."""
+    """Return this node's entry for a commit token, which describes what it received in its old ring.
+
+    From now until recovery ends, the old ring accepts messages only through recovery.
+    """
     entry = Entry(ctx.me, ctx.incarnation, stamp, filled=True)
     if old is not None:
         window = old.ring.window

@@ -1,15 +1,16 @@
-"""Processes token visits on one ring: ordering, retransmission, flow control and the aru vector.
+"""Processes the token on one ring: message ordering, retransmission, flow control and acknowledgements.
 
-Source: Amir et al., "The Totem Single-Ring Ordering and Membership Protocol", 1995, section 4. The aru vector and the
-accelerated ring are extensions. The operational phase and recovery both use this module. Times are in seconds on the
-caller's clock.
+Source: Amir et al., "The Totem Single-Ring Ordering and Membership Protocol", 1995, section 4. There are two
+extensions. The token carries a separate aru ("all received up to") for each member, and a member may forward the token
+before its last multicasts (accelerated ring). The operational phase and recovery both use this module. Times are in
+seconds on the caller's clock.
 
-A visit consists of start_visit(), any number of multicast() and flush() calls while the token rests here, and
-forward_token().
+A *visit* is the time during which this member holds the token. It starts with start_visit() and ends with
+forward_token(). In between, multicast() and flush() may be called any number of times.
 
 Invariants between calls:
     window.released <= min(stable, delivered)     delivered <= window.aru     stable <= window.aru
-    arus[i] never falls, and member i has every message up to it
+    arus[i] never decreases, and member i has every message up to arus[i]
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ REQUEST_INTERVAL_MAX = 0.064
 
 
 class Source(Protocol):
-    """Supplies the bodies to multicast: the backlog, or the old messages during recovery."""
+    """A source of multicast bodies: the send queue or, during recovery, the old ring's messages."""
 
     waiting: int
 
@@ -193,9 +194,9 @@ class Ring:
         self.window.limit = max(LIMIT_LEAST, LIMIT_WINDOWS * config.window_bytes)
 
     def limit_rest(self, exclusion: float) -> None:
-        """Limit how long an idle token may be held, given that a member excludes nodes after `exclusion` seconds.
+        """Limit how long an idle token may be held, so that it rotates often enough to renew the quorum leases.
 
-        A shorter exclusion time makes the quorum leases expire sooner, and each token rotation renews them.
+        exclusion: the shortest time after which any member excludes a silent node, in seconds.
         """
         self.hold = min(self.config.hold, LONGEST_REST * exclusion)
 
@@ -218,16 +219,15 @@ class Ring:
         )
 
     def accept_token(self, token: Token, now: float) -> bool:
-        """Store a received token for start_visit().
+        """Store a received token for start_visit(). Return False if the token is ignored.
 
-        Return False if it is a resent token, or if it is for another ring or member.
-
-        A sealed frame does not name its receiver, so anyone who can copy datagrams could deliver the token to a second
-        member. However, the token visits one member per hop, so its token_seq determines whose turn it is. The token
-        also never skips this member for a whole round, unless this machine was restored from a memory snapshot.
-
-        A token whose seq is further ahead than flow control allows is invalid. Accepting it would stop this member from
-        ever sending again.
+        A token is ignored in these cases:
+        - It is a duplicate, or belongs to another ring.
+        - Its token_seq shows that it is another member's turn. Frames do not name their receiver, so an attacker could
+          copy the token to a second member.
+        - It has made a full rotation that this member has no record of. That happens only after this machine is
+          restored from a memory snapshot.
+        - Its seq is further ahead than flow control allows. Accepting it would permanently block this member's sends.
         """
         count = len(self.members)
         if (
@@ -247,10 +247,10 @@ class Ring:
         return True
 
     def receive_mcast(self, seq: int, frame: bytes) -> bool:
-        """Store a multicast of this ring whose header has been checked.
+        """Store a multicast of this ring. The caller must have checked its header.
 
-        Return False if it is a duplicate or too far ahead, or if its seq cannot have been assigned yet because the
-        token is here.
+        Return False if the multicast is a duplicate or too far ahead. Also return False if this member has the token
+        and `seq` is higher than the token's.
         """
         token = self.arrived or self.held
         if (token is not None and seq > token.seq) or not self.window.add(seq, frame):
@@ -273,7 +273,8 @@ class Ring:
     def start_visit(self, now: float) -> None:
         """Start processing the received token.
 
-        Merge the token's state, resend the multicasts that it requests, and request the multicasts missing here.
+        Take over the members' acknowledgements and progress values, and resend the multicasts that the token requests.
+        Then add requests for the multicasts that this member lacks.
         """
         token = self.arrived
         assert token is not None
@@ -324,7 +325,7 @@ class Ring:
         self.head = claims_head(claims, self.my_claim)
 
     def merge_report(self, node: NodeId, aru: int, claim: int | None) -> None:
-        """Merge a member's progress report."""
+        """Update a member's entries in `arus` and `claims` from a progress report that it sent directly."""
         i = self.members.index(node)
         if aru > self.seq:
             return  # this node has not yet seen that seq assigned
@@ -336,7 +337,10 @@ class Ring:
         self.update_own_entries()
 
     def update_own_entries(self) -> None:
-        """Update this member's entries and the stable seq, and release frames that all members have."""
+        """Update this member's entries in `arus` and `claims`.
+
+        Also free the frames that have been delivered here and received by all members.
+        """
         aru = self.window.aru
         if self.aru_cap is not None and aru > self.aru_cap:
             aru = self.aru_cap
@@ -348,9 +352,9 @@ class Ring:
             self.window.release(upto)
 
     def _resend_requested(self, token: Token) -> None:
-        """Resend requested multicasts that are stored here, before any new ones. The other requests stay in the token.
+        """Resend the requested multicasts that this member has, and leave the other requests in the token.
 
-        The merged ranges are disjoint, so each number is looked up once, however often the token contains it.
+        This runs before any new multicasts are sent. Overlapping requests are merged, so no frame is sent twice.
         """
         left: list[tuple[int, int]] = []
         window = self.window
@@ -373,9 +377,10 @@ class Ring:
         token.rtr = left[:RTR_MAX]  # members repeat any requests cut off here
 
     def _request_missing(self, token: Token, now: float) -> None:
-        """Request the missing multicasts.
+        """Add retransmission requests to the token for the multicasts that this member lacks.
 
-        If the token may have overtaken some multicasts, request only those sent before its previous visit.
+        If a member sent multicasts after the token, they may still be in transit. In that case, request only multicasts
+        from before the token's previous visit to this member.
         """
         upto = token.seq if token.accelerated == 0 else min(token.seq, self._previous_seq)
         aru = self.window.aru
@@ -397,18 +402,18 @@ class Ring:
         token.rtr = merge_ranges(token.rtr + gaps)[:RTR_MAX]
 
     def is_starving(self, seconds: float, now: float) -> bool:
-        """Return True if this member has waited this long for a multicast despite repeated requests."""
+        """Return True if a multicast has been missing for at least `seconds`, despite retransmission requests."""
         since = self.missing_since
         return since is not None and now - since >= seconds and self.window.aru == self._stuck_aru
 
     @property
     def others_backlog(self) -> int:
-        """The number of bytes that were waiting at the other members when the token left them."""
+        """The total number of bytes queued at the other members, as reported in the token."""
         assert self.held is not None
         return max(0, self.held.backlog - self._last_backlog)
 
     def allowance(self, backlog: int) -> int:
-        """Return how many bytes may still be sent in this visit."""
+        """Return how many more bytes this member may send before it forwards the token."""
         token = self.held
         assert token is not None
         window = self.window
@@ -427,9 +432,9 @@ class Ring:
         )
 
     def multicast(self, source: Source) -> int:
-        """Assign seqs to as many messages from `source` as flow control allows, and store them for sending.
+        """Take as many messages from `source` as flow control allows, number them, and store them for sending.
 
-        Return the number of multicasts.
+        Return the number of multicast frames created.
         """
         token = self.held
         assert token is not None
@@ -474,7 +479,7 @@ class Ring:
         self.fresh.clear()
 
     def forward_token(self, backlog: int, now: float) -> None:
-        """End the visit: write this member's entries, and send the token and the remaining multicasts."""
+        """Update this member's entries in the token, and send the token together with any unsent multicasts."""
         token = self.held
         assert token is not None
         token.rested = self._rested = (token.rested + round((now - self._visit_started) / REST_UNIT)) % REST_TURN

@@ -1,12 +1,13 @@
 """Reserves ring sequence numbers on disk in blocks, so that no membership change has to wait for an fsync.
 
-A node joins a ring only if the ring's seq does not exceed the value on disk. After a restart, all numbers up to that
-value count as used. The next block is requested once half of the current one has been used.
+A node joins a ring only if the ring's sequence number does not exceed the value on disk. After a restart, all numbers
+up to that value count as used. The next block is requested once half of the current one has been used. Only one write
+is in progress at a time.
 
-A number reported by another node raises the counter to at most LEAP above the value on disk. Even at one ring per
-millisecond, LEAP rings would take seven weeks, so an honest node never falls that far behind. A node that has lost its
-file catches up in steps of LEAP, with one write per step. Likewise, a member that reports a huge number can advance the
-counter by only one step per write, and there are 2^30 steps. Only one write is in progress at a time.
+A number reported by another node can raise this node's counter to at most LEAP above the value on disk. This keeps a
+faulty member from exhausting the numbers at once: each step of LEAP requires a disk write, and there are 2^30 steps.
+The limit does not affect normal operation, because forming LEAP rings would take seven weeks even at one per
+millisecond. A node that has lost the file with its reservation catches up in steps of LEAP.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class RingSeqReserve:
         self.observe(on_disk)
 
     def observe(self, seq: int) -> None:
-        """Record a ring seq used by any node. The next ring formed by this node will have a higher seq."""
+        """Record a ring sequence number that some node has used, so that this node's next ring gets a higher one."""
         self.seen = max(self.seen, min(seq, self.reserved + LEAP))
         if self._requested == self.reserved and self.seen + BLOCK // 2 > self.reserved:
             self._requested = self.seen + BLOCK

@@ -1,11 +1,12 @@
 """Runs the Totem single-ring protocol on one node: input, output and timers. The phases are in membership.py.
 
-The protocol provides guarantees O1 to O6 in docs/reference/guarantees.md and follows the exclusion rule in
-exclusion.py. Times are CLOCK_BOOTTIME seconds. Nothing that a peer sends can make a method raise.
+The protocol provides guarantees O1 to O6 in docs/reference/guarantees.md. It excludes a node only when that node can no
+longer hold a quorum lease (exclusion.py). Times are CLOCK_BOOTTIME seconds. No input from a peer can cause an
+exception.
 
 A received token is processed in poll_transmit(), not in receive(). This lets a caller drain its sockets before the
-token is processed, which avoids needless retransmissions. If this process was paused, an overdue token is handled
-before any other input.
+token is processed, which avoids needless retransmissions. If this process was paused, an expired token timeout is
+handled before any other input.
 
 After every call, the caller must poll until poll_transmit() and next_event() both return None.
 """
@@ -51,10 +52,12 @@ class Srp:
         incarnation: int,
         name: Callable[[NodeId], str] = "n{}".format,
     ) -> None:
-        """nodes:             the configured nodes and their votes, this node included.
+        """Create the Totem core. It is inactive until start() is called.
+
+        nodes:             the configured nodes and their votes, this node included.
         ring_seq_reserved: the value in the file `ringseq`, or 0 if there is no such file.
         incarnation:       32 random bits identifying this process.
-        name:              returns the name of a node for log lines.
+        name:              a function that returns a node's name for log messages.
         """
         backlog = Backlog(config.queue_bytes, config.max_message)
         self._ctx = RingContext(me, incarnation, config, dict(nodes), entropy, log, backlog, name=name)
@@ -95,7 +98,7 @@ class Srp:
 
     @property
     def left(self) -> bool:
-        """True once leave() has been called and its messages have been polled."""
+        """True once leave() has been called and poll_transmit() has returned all remaining frames."""
         return self._leaving and not self._ctx.out
 
     @property
@@ -114,9 +117,10 @@ class Srp:
         return len(self._ctx.backlog)
 
     def resent_total(self) -> int:
-        """Return how many frames this node has resent so far, plus its own frames that other members resent.
+        """Return the total number of retransmissions, including this node's frames that other members resent.
 
-        A large ring also resends tokens that are merely slow, so only one in SLOW_TOKENS resent tokens counts there.
+        In a large cluster, a token is often resent merely because the rotation is slow. In such a cluster, SLOW_TOKENS
+        resent tokens therefore count as one retransmission.
         """
         stats = self._ctx.stats
         slow = SLOW_TOKENS if len(self._ctx.nodes) > MANY_NODES else 1
@@ -132,9 +136,9 @@ class Srp:
 
     @property
     def is_duplicated(self) -> bool:
-        """True if the other nodes are in contact with another machine that has this node's identity, not with this one.
+        """True if another machine uses this node's identity, and the cluster has accepted that machine instead.
 
-        An attacker without keys cannot cause this.
+        An attacker cannot cause a false positive without the cluster's keys.
         """
         return self._membership.views.duplicated
 
@@ -146,35 +150,37 @@ class Srp:
         )
 
     def hold_down_seconds(self, node: NodeId) -> float:
-        """Return the seconds that a repeatedly failing node must be reachable to rejoin; 0 for other nodes."""
+        """Return how many seconds `node` must stay reachable before it may rejoin; 0 unless it keeps failing."""
         membership = self._membership
         outside = membership.may_hold_down and node not in membership.members
         return membership.hold_downs.seconds(node) if outside else 0.0
 
     def has_left(self, node: NodeId) -> bool:
-        """Return True if the node's last known process has announced its departure, so it has not failed."""
+        """Return True if `node` announced that it was leaving, rather than failing."""
         view = self._membership.views.table.get(node)
         return view is not None and view.left
 
     def held_down_until(self, node: NodeId) -> float | None:
-        """Return the time until which this ring does not admit a node that keeps failing, or None."""
+        """Return the time at which a node that has failed repeatedly may rejoin, or None if no such timer runs."""
         membership = self._membership
         return membership.hold_downs.until(node) if membership.may_hold_down else None
 
     def start(self, now: float) -> None:
-        """Start gathering to install the first ring."""
+        """Start the protocol by entering the gather phase, which forms this node's first ring."""
         self._running = True
         self._now = now
         self._on_input()
         self._membership.start(now)
 
     def submit(self, payload: bytes, safe: bool = False, tail: bytes | memoryview = b"") -> int:
-        """Queue a message and return the number of waiting bytes.
+        """Queue a message for multicast, and return the number of bytes in the queue.
 
-        The message is ordered at the token's next visit, or at the next poll if the token rests here. Raises QueueFull,
-        TooLarge or, after leave(), Refused. In these cases, the message is not queued.
+        The message is sent when the token next arrives, or at the next poll if this node holds the token.
 
         tail: the rest of the message, after `payload`. It must not change until the message has been delivered.
+
+        Raises QueueFull if the queue has no room, TooLarge if the message exceeds the size limit, and Refused after
+        leave(). In these cases, the message is not queued.
         """
         if self._leaving:
             raise Refused("this node is leaving the cluster")
@@ -185,9 +191,10 @@ class Srp:
     def set_progress(self, value: int | None, waiting: tuple[NodeId, ...] = ()) -> None:
         """Set the progress value (claim) that this node reports to the members of the current ring.
 
-        The value must never decrease. None means no claim, which is the state at the start of each ring.
+        The value must never decrease. None means that there is no value, as at the start of each ring.
 
-        waiting: the members that wait for this claim. They are notified directly, and all others by the token.
+        waiting: the members that are waiting for this value. They are notified directly; all others get the value from
+                 the token.
         """
         if self._claim is not None and self._claim[0] == self.ring_id:
             waiting = tuple(sorted({*waiting, *self._claim[2]}))
@@ -196,11 +203,14 @@ class Srp:
 
     @property
     def primary(self) -> RingId:
-        """The last ring in which this node was a member of the primary."""
+        """The last ring in which this node belonged to the store's primary partition."""
         return self._membership.views.own.primary
 
     def set_primary(self, members: tuple[NodeId, ...], now: float) -> None:
-        """Record that `members` form the store's primary in the current ring. Later rings prefer these members."""
+        """Record that `members` form the store's primary partition in the current ring.
+
+        If the network splits later, ties between possible rings are broken in favor of these members.
+        """
         self._check_overdue(now)
         own = self._membership.views.own
         if self._running and self._ctx.me in members and own.primary != self.ring_id:
@@ -209,9 +219,9 @@ class Srp:
             self._on_input()
 
     def set_self_sufficient(self, sufficient: bool, now: float) -> None:
-        """Set whether the members of this ring have a quorum and a data majority without any other node.
+        """Set whether this ring on its own has both quorum and a majority of the store's votes.
 
-        Only then may they keep out a node that fails again and again.
+        Only such a ring may keep out a node that fails repeatedly.
         """
         self._check_overdue(now)
         self._on_input()
@@ -219,7 +229,10 @@ class Srp:
             self._membership.set_self_sufficient(sufficient, now)
 
     def set_withdrawn(self, withdrawn: bool, now: float) -> None:
-        """Set whether this node isolates itself in a ring of its own, by reporting that it reaches no other node."""
+        """Set whether this node stays out of the other nodes' rings.
+
+        While withdrawn, it reports all peers as unreachable, and therefore forms a single-member ring.
+        """
         self._check_overdue(now)
         self._on_input()
         membership = self._membership
@@ -230,7 +243,10 @@ class Srp:
                 membership.enter_gather("this node gives way", now)
 
     def set_impaired(self, impaired: bool, now: float) -> None:
-        """Set whether this node is unable to work. If so, it loses ties when the members of a new ring are chosen."""
+        """Set whether this node is unable to work.
+
+        An impaired node loses ties when the members of a new ring are chosen.
+        """
         self._check_overdue(now)
         self._on_input()
         self._impaired = impaired
@@ -241,9 +257,9 @@ class Srp:
 
     @property
     def _weight(self) -> int:
-        """This node's votes when the members of a new ring are chosen: one less while it is impaired.
+        """This node's weight in the choice of a new ring: its votes, minus one while it is unable to work.
 
-        Impairment is expressed in votes because earlier versions would drop a separate flag.
+        The condition is not sent as a separate flag, because nodes running older versions would not relay the flag.
         """
         return max(0, self._ctx.nodes[self._ctx.me] - self._impaired)
 
@@ -265,14 +281,14 @@ class Srp:
         self.set_reachable(self._membership.reachable - {peer}, now)
 
     def on_key_exchanged(self, peer: NodeId, now: float) -> None:
-        """Try at once to form a ring with `peer`, because one of the two nodes has received the other's key."""
+        """Try at once to form a ring with `peer`, because a key has just been sent to it or received from it."""
         self._check_overdue(now)
         self._on_input()
         if self._running:
             self._membership.on_key_exchanged(peer, now)
 
     def pong_ring_id(self, peer: NodeId, now: float) -> RingId:
-        """Return the ring id for a pong to `peer`, or NO_RING if this node no longer accepts a ring with that peer."""
+        """Return the ring id to put in a pong to `peer`, or NO_RING if the pong must not renew the peer's lease."""
         self._check_overdue(now)
         return self._membership.pong_ring_id(peer, now) if self._running else NO_RING
 
@@ -284,9 +300,9 @@ class Srp:
             self._membership.enter_gather(reason, now)
 
     def leave(self, now: float) -> None:
-        """Announce twice that this node is leaving, so that the other nodes can continue immediately.
+        """Announce that this node is leaving, so that the other nodes can continue immediately.
 
-        Nothing is sent or delivered afterwards.
+        The announcement is sent twice. Nothing is sent or delivered afterwards.
         """
         if self._leaving:
             return
@@ -332,19 +348,22 @@ class Srp:
             membership.publish_view(now)
 
     def extend_exclusion(self, seconds: float, now: float) -> None:
-        """Temporarily wait at least `seconds` before excluding silent nodes.
+        """Temporarily wait at least `seconds` before excluding silent nodes from the ring.
 
-        Other nodes may still hold quorum leases that this node's previous process renewed.
+        This is needed after a restart, because other nodes may still hold quorum leases that were renewed before it.
         """
         exclusion = self._membership.exclusion
         exclusion.extend(seconds)
         exclusion.reduce(self._ctx.config.token, now)
 
     def set_exclusion_times(self, shortest: float, longest: float, now: float) -> None:
-        """Adapt the token hold time and this node's exclusion time to the members' exclusion times.
+        """Adapt the timers to the members' exclusion times.
 
-        shortest: the members' shortest exclusion time in seconds. Quorum leases expire within this time.
-        longest:  the members' longest exclusion time. No lease on this ring still depends on a longer one.
+        A member's exclusion time is how many seconds it waits before it excludes a silent node from the ring.
+
+        shortest: the shortest exclusion time of any member. It limits the quorum leases and the token hold time.
+        longest:  the longest exclusion time of any member. This node lowers its own to this value, but not below its
+                  token timeout.
         """
         membership = self._membership
         if isinstance(phase := membership.phase, Operational):
@@ -354,7 +373,7 @@ class Srp:
     # Input
 
     def receive(self, sender: NodeId, frame: bytes, now: float) -> None:
-        """Process an authentic, complete Totem message."""
+        """Process a Totem message that has already been authenticated and reassembled."""
         self._check_overdue(now)
         self.is_quiet = self._due_known = False
         ctx = self._ctx
@@ -383,7 +402,7 @@ class Srp:
             ctx.stats.malformed += 1
 
     def receive_progress(self, sender: NodeId, payload: bytes, now: float) -> None:
-        """Process a progress datagram: the frame of a Send with session=True."""
+        """Process a progress report that a member sent directly to this node."""
         self._check_overdue(now)
         self._on_input()
         try:
@@ -429,7 +448,7 @@ class Srp:
     # Output and timers
 
     def _check_overdue(self, now: float) -> None:
-        """Check whether this process was paused or the token is overdue, before anything else is processed."""
+        """Detect a pause of this process or an expired token timeout. Call this before processing any input."""
         gap = now - self._now
         if gap <= 0 or not self._running:
             return
@@ -444,7 +463,7 @@ class Srp:
         self.is_quiet = self._due_known = False
 
     def advance(self, now: float) -> None:
-        """Process a received token, or order new messages if the token is held here.
+        """Process a newly received token, or multicast queued messages if this node already holds the token.
 
         Do nothing while frames are waiting to be sent.
         """

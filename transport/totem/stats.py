@@ -10,11 +10,11 @@ from transport.ids import NodeId
 
 @dataclass(slots=True)
 class Send:
-    """A frame to be sealed and sent.
+    """A Totem frame to be encrypted and sent.
 
     kind:      token, mcast, join, merge, commit, want or progress.
-    redundant: True for a resend, which uses every path that is up.
-    session:   True if the frame is sent over the session with the only node in `to`, preceded by a type byte.
+    redundant: True for a retransmission, which is sent on every working network path.
+    session:   True to send the frame over the pairwise session with its recipient, preceded by a type byte.
     """
 
     to: tuple[NodeId, ...]
@@ -26,7 +26,7 @@ class Send:
 
 @dataclass(slots=True)
 class Stats:
-    """Holds the counters since startup. Messages are counted in frames unless stated otherwise."""
+    """Holds the Totem statistics since startup. Traffic is counted in frames unless stated otherwise."""
 
     tokens: int = 0
     tokens_ignored: int = 0  # resent tokens, or tokens from another ring

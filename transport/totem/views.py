@@ -1,19 +1,19 @@
-"""Merges the states that all nodes report about themselves into a common basis for choosing cliques.
+"""Merges the states (*views*) that nodes report about themselves, so that all nodes choose rings from the same data.
 
-Each join contains all of its sender's views. Merging them gives the same result on all nodes that are connected,
-directly or through other nodes. Within an incarnation, the higher stamp wins. Of two incarnations, the one with the
-later birth wins (see joins.View).
+Each join message contains all views known to its sender. Merging them gives the same result on all nodes that are
+connected, directly or through other nodes. Of two views from the same process (*incarnation*), the one with the higher
+`stamp` wins. Of two incarnations, the one with the higher `birth` wins (see joins.View).
 
-If the births do not show which incarnation is later, the result depends on the source:
+If `birth` does not show which incarnation is newer, the result depends on the source:
 
 - In messages from the node itself, the new incarnation wins if it keeps sending for RESTART_DELAY seconds while the
   other one is silent. A late datagram therefore cannot make a dead process count as running.
 - In reports from other nodes, the incarnation with the more recent message wins.
 
 If two machines use the same identity, the other nodes accept only one of them. The rejected machine detects this when
-their joins describe its node with a different incarnation. That incarnation must have reserved higher ring numbers than
-this process found on disk (ring_seq_reserve.py), which rules out an earlier process of the same machine. Joins that an
-attacker has recorded or delayed therefore cannot cause a false detection.
+their join messages list its node id with a different incarnation. That incarnation must have reserved higher ring
+numbers than the rejected machine found on disk at startup (ring_seq_reserve.py). This condition rules out an earlier
+process on the same machine. An attacker therefore cannot cause a false detection by replaying or delaying messages.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _CliqueInput = tuple[int, tuple[NodeId, ...], tuple[NodeId, ...], set[NodeId]]  
 
 @dataclass(slots=True)
 class Offer:
-    """The ring that a node proposed in its last join while gathering."""
+    """The ring that a node proposed in its last join message during the gather phase."""
 
     clique: tuple[NodeId, ...]
     incarnations: tuple[int, ...]
@@ -43,7 +43,10 @@ class Offer:
 
 
 class Views:
-    """Tracks this node's own view and those of other nodes. `version` changes whenever the clique may have changed."""
+    """Tracks the latest reported state (`View`) of every node, including this one.
+
+    version: a counter that increases whenever the best choice of ring members may have changed.
+    """
 
     __slots__ = (
         "_births",
@@ -82,13 +85,16 @@ class Views:
         self.version += 1
 
     def forget_node(self, node: NodeId) -> None:
-        """Delete everything about a node that is no longer configured."""
+        """Delete all stored reports about a node that is no longer configured."""
         for known in (self.table, self.offers, self._last, self._candidates, self._births):
             known.pop(node, None)
         self.version += 1
 
     def merge(self, join: Join, nodes: dict[NodeId, int], now: float) -> bool:
-        """Merge a join. Return False if it is outdated or from an incarnation that has ended."""
+        """Merge the node states from a join message into the local table.
+
+        Return False, without merging, if the message is outdated or comes from a process that has ended.
+        """
         sender = join.sender
         reported = join.views[sender]
         last = self._last.get(sender)
@@ -114,10 +120,11 @@ class Views:
         return True
 
     def _is_duplicate(self, view: View) -> bool:
-        """Return True if another node's view of this node describes a process on another machine.
+        """Return True if a peer's `view` of this node shows that another machine is using this node's identity.
 
-        If this machine's disk was restored from a backup, an earlier process may have reserved higher ring numbers too.
-        Such a process is ruled out because it has sent nothing since this one started.
+        The other process must have used higher ring numbers than this process found on disk at startup. It must also
+        have sent a message since this process started. Otherwise, it could be an earlier process on this machine, from
+        before the machine was restored from a backup.
         """
         own = self.own
         if view.incarnation == own.incarnation or view.received_at < self._started_at + _OVERLAP:
@@ -125,7 +132,7 @@ class Views:
         return max(view.birth, min(view.ring.seq, _BIRTH_MAX)) > own.birth
 
     def _is_restart(self, node: NodeId, reported: View, last: tuple[int, int, float], now: float) -> bool:
-        """Return True if the reported incarnation is the node's current one."""
+        """Return True if `node` has restarted, and `reported` describes its new process."""
         if reported.birth > self.birth(node, last[0]):
             return True
         known = self.table.get(node)
@@ -177,14 +184,15 @@ class Views:
         births[view.incarnation] = view.birth
 
     def birth(self, node: NodeId, incarnation: int) -> int:
-        """Return the ring seq that an incarnation found reserved on disk when it started, or -1 if it is unknown."""
+        """Return the ring sequence number that a node's process found on disk at startup, or -1 if it is unknown."""
         return self._births.get(node, {}).get(incarnation, -1)
 
     def is_replaced(self, node: NodeId, incarnation: int, echoed_at: float) -> bool:
-        """Return True if this incarnation has certainly ended, because a later one has sent a join since `echoed_at`.
+        """Return True if `node` is known to have restarted, so that the process `incarnation` has ended.
 
-        Reports from other nodes prove nothing, and neither does a higher `View.birth` alone. If the disk was lost, the
-        previous process has the higher birth, and nodes that were offline at the time still report that process.
+        The only accepted proof is a join message received directly from a newer process, at or after `echoed_at`.
+        Reports from other nodes are not enough, even if they show a higher `View.birth`. If `node` has lost its disk,
+        its old process has the higher value, and nodes that were offline may still report that process.
         """
         last = self._last.get(node)
         if last is None or last[0] == incarnation or last[2] < echoed_at:
@@ -204,11 +212,12 @@ class Views:
         together: tuple[NodeId, ...] = (),
         fresh_since: float | None = None,
     ) -> tuple[NodeId, ...]:
-        """Return the clique that this node belongs to.
+        """Return the nodes with which this node should form a ring: a set of nodes that all reach each other.
 
-        together:    the members of the ring in operation, which are assumed to reach each other.
-        fresh_since: used while gathering. Nodes that have sent no message since this time are assumed to reach every
-                     node that reaches them, for as long as the caller waits.
+        together:    the members of the operational ring, which are assumed to reach each other.
+        fresh_since: if set, the report of a node that has been silent since this time counts as outdated. If another
+                     node reaches the silent node, the reverse direction is assumed to work too. Used only while
+                     gathering.
         """
         rows: dict[NodeId, frozenset[NodeId]] = {self.me: self.own.row}
         doubted: set[NodeId] = set()  # no recent message

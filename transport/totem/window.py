@@ -1,11 +1,11 @@
-"""Stores one ring's multicasts by sequence number, and tracks how many are contiguous and how many have been released.
+"""Stores the multicast frames of one ring by sequence number.
 
-Invariant between calls: released <= aru <= high. Frames up to `released` are deleted; later ones are kept until
-release() covers them.
+`aru` is the sequence number up to which all frames have been received, and `high` is the highest one received. Frames
+up to `released` have been deleted by release(). Invariant between calls: released <= aru <= high.
 
-A peer cannot fill the memory: frames more than SPAN above aru are rejected, and so are all frames once the stored ones
-exceed a size limit. Flow control keeps the total far below that limit. A rejected frame counts as not received and is
-requested again.
+A peer cannot exhaust this node's memory. Frames more than SPAN above `aru` are rejected, and new frames are also
+rejected once the stored ones exceed a size limit. Flow control keeps the total far below that limit. A rejected frame
+counts as not received and is requested again.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ class Window:
         self.bytes = 0  # size of all stored frames
 
     def add(self, seq: int, frame: bytes) -> bool:
-        """Store a frame. Return False if it is already stored or released, is beyond SPAN, or does not fit.
+        """Store a frame. Return False if it is a duplicate, is more than SPAN ahead, or the window is full.
 
-        The next frame in sequence may use twice the limit, so that frames waiting behind a gap cannot prevent the gap
-        from being filled.
+        A full window still accepts the first missing frame, up to twice the size limit. Without this exception, later
+        frames could fill the window, and the gap could never be closed.
         """
         frames = self._frames
         aru = self.aru
@@ -56,7 +56,10 @@ class Window:
         return self._frames.get(seq)
 
     def release(self, upto: int) -> None:
-        """Delete all frames up to `upto`, but never beyond aru. The caller must ensure that all members have them."""
+        """Delete the frames up to sequence number `upto`, but none after the first missing frame.
+
+        The caller must ensure that all members have these frames.
+        """
         upto = min(upto, self.aru)
         frames = self._frames
         for seq in range(self.released + 1, upto + 1):
@@ -65,7 +68,7 @@ class Window:
             self.released = upto
 
     def gaps(self, upto: int, limit: int) -> list[tuple[int, int]]:
-        """Return the missing ranges in (aru, upto] as (first seq, count): the lowest `limit` ranges, sorted."""
+        """Return the first `limit` ranges of missing frames up to seq `upto`, as sorted (first seq, count) pairs."""
         found: list[tuple[int, int]] = []
         seq = self.aru + 1
         frames = self._frames

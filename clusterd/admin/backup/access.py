@@ -16,16 +16,19 @@ _KEYS = (".key", ".pem", ".crt", ".pub", ".pub.old", "known_hosts", "authorized_
 
 
 def is_ordinary(path: str) -> bool:
-    """Return True if an old version of this entry cannot bring back a revoked secret or right.
+    """Return True if restoring an old version of this path cannot reactivate a revoked secret or permission.
 
-    A feature that stores its secrets in a private directory needs no change here. The private directories themselves
-    are ordinary, but nothing in them is.
+    The result is False for every path inside a private directory, so secrets added there later are covered too. It is
+    True for the private directories themselves.
     """
     return not (is_private(path.rpartition("/")[0]) or path in RIGHTS or path.endswith(_KEYS))
 
 
 class Revived(TypedDict):
-    """A user or an API token that a restore reactivates. remove: the command that removes the user or token."""
+    """A user or an API token that a restore reactivates.
+
+    remove: the command that removes the user or token.
+    """
 
     kind: str
     name: str
@@ -54,6 +57,6 @@ def find_revived(files: Mapping[str, bytes]) -> list[Revived]:
 
 
 def describe(one: Revived) -> str:
-    """Return a line such as `user anna (viewer); to remove it: clusterctl user remove anna`."""
+    """Describe a reactivated account, for example `user anna (viewer); to remove it: clusterctl user remove anna`."""
     kind = "user" if one["kind"] == "user" else "API token"
     return f"{kind} {one['name']} ({one['role']}); to remove it: {one['remove']}"

@@ -43,7 +43,10 @@ MAX_BYTES = 4 << 30
 
 
 class ArbiterAccount(NamedTuple):
-    """The public part of the cluster's arbiter credentials. signed_by_hand: True if the arbiter is a corosync-qnetd."""
+    """The public part of the cluster's arbiter credentials.
+
+    signed_by_hand: True if the arbiter is a corosync-qnetd.
+    """
 
     certificate: bytes
     signed_by_hand: bool
@@ -53,12 +56,12 @@ class ArbiterAccount(NamedTuple):
 class Backup:
     """The content of a backup.
 
-    time:    Unix time at which it was made.
-    limits:  the tree's limits, and its level.
+    time:    Unix time at which the backup was made.
+    limits:  the tree's limits and feature level.
     config:  the text of corosync.conf.
     files:   the cluster's files and directories by path.
-    arbiter: replaces the file with the key for the arbiter, which only older backups have.
-    signer:  the fingerprint of the key that signs it (signing.py), or "".
+    arbiter: the public part of the arbiter credentials. Older backups contain the whole credentials file instead.
+    signer:  the fingerprint of the key that signed the backup (signing.py), or "".
     """
 
     cluster: str
@@ -126,7 +129,7 @@ def _wait_until_readable(client: Client) -> None:
 
 
 def pack(backup: Backup, signing_key: bytes = b"") -> bytes:
-    """Return the archive, which is signed if a key is given."""
+    """Pack a backup into a tar archive, and return the archive. It is signed if a key is given."""
     manifest = {
         "format": FORMAT,
         "version": __version__,
@@ -170,9 +173,9 @@ def _add(archive: tarfile.TarFile, name: str, data: bytes | None, mtime: float, 
 
 
 def unpack(data: bytes) -> Backup:
-    """Return the content of an archive. Raises Failed.
+    """Unpack a backup archive. Raises Failed if the archive is damaged or has a newer format.
 
-    Every file is checked against the manifest, and the manifest against its signature, if it has one.
+    Every file is checked against the manifest. If the manifest is signed, its signature is checked too.
     """
     signature = ""
     try:
@@ -199,7 +202,7 @@ def unpack(data: bytes) -> Backup:
 
 
 def _check(manifest: Mapping[str, Any], members: dict[str, bytes | None], signer: str) -> Backup:
-    """Return the backup. Raises ValueError if the files differ from the manifest."""
+    """Check the archive's files against the manifest, and return the Backup. Raises ValueError if they differ."""
     config = members.pop(_CONFIG) or b""
     if hashlib.sha256(config).hexdigest() != manifest["config"]:
         raise ValueError(f"{_CONFIG} does not match its checksum")
@@ -234,7 +237,10 @@ def _check(manifest: Mapping[str, Any], members: dict[str, bytes | None], signer
 
 
 def _check_sizes(sizes: list[int]) -> None:
-    """Raise ValueError if the backup exceeds a tree's limits. sizes: bytes of the configuration, then of each entry."""
+    """Raise ValueError if a backup is too large for a tree.
+
+    sizes: the size in bytes of the configuration, followed by the size of each entry.
+    """
     if len(sizes) - 1 > CEILINGS.entries or max(sizes) > CEILINGS.file_bytes or sum(sizes[1:]) > CEILINGS.total_bytes:
         raise ValueError("it is larger than a cluster's files can be")
 

@@ -1,6 +1,6 @@
-"""Encrypts and decrypts backups in the format of age (https://age-encryption.org), for a passphrase or public keys.
+"""Encrypts and decrypts backups in the age format (https://age-encryption.org), using a passphrase or key pairs.
 
-pyrage is imported only here, when a backup is made or read.
+Only this module imports pyrage, and only when a backup is made or read.
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ interruption by another process spoils its estimate."""
 
 
 def read_public_keys(texts: Sequence[str], source: str, unit: str = "line") -> list[Any]:
-    """Return the public keys in these lines. Empty lines and lines that start with `#` are ignored.
+    """Parse one public key per line, and return the keys. Empty lines and lines that start with `#` are ignored.
 
-    source, unit: for error messages, the origin of the lines and the word for one of them, such as `line` or `value`.
+    source: where the lines came from, for error messages.
+    unit:   what error messages call a line, such as `line` or `value`.
 
     Raises UsageError if a key is invalid, or if there are no keys.
     """
@@ -43,16 +44,17 @@ def read_public_keys(texts: Sequence[str], source: str, unit: str = "line") -> l
 
 
 def encrypt(data: bytes, keys: Sequence[Any], passphrase: str) -> bytes:
-    """Encrypt for these public keys or, if there are none, with the passphrase."""
+    """Encrypt the data with these public keys. If there are no keys, use the passphrase."""
     import pyrage
 
     return bytes(pyrage.encrypt(data, list(keys)) if keys else pyrage.passphrase.encrypt(data, passphrase))
 
 
 def encrypt_for_check(data: bytes, keys: Sequence[Any], passphrase: str) -> tuple[bytes, Callable[[bytes], bytes]]:
-    """Encrypt like `encrypt`. Return the ciphertext and a function that decrypts it, which may raise Denied or Failed.
+    """Encrypt like `encrypt`. Return the ciphertext, and a function that decrypts it for verification.
 
-    The private keys are not on this host, so the data is also encrypted for a temporary key that only the function has.
+    The recipients' private keys are not on this host, so a temporary key is added as another recipient. Only the
+    returned function has that key. The function raises Denied for a wrong key, and Failed for damaged data.
     """
     import pyrage
 
@@ -63,9 +65,9 @@ def encrypt_for_check(data: bytes, keys: Sequence[Any], passphrase: str) -> tupl
 
 
 def needs_passphrase(data: bytes) -> bool:
-    """Return True if the backup is encrypted with a passphrase, and False if for public keys.
+    """Return True if the backup is encrypted with a passphrase, and False if it is encrypted with public keys.
 
-    Raises Failed if it is not an age file.
+    Raises Failed if the data is not in the format of the tool `age`.
     """
     if not data.startswith(_MAGIC):
         hint = "the file is empty" if not data else "a backup is a file in age's binary format"
@@ -74,7 +76,7 @@ def needs_passphrase(data: bytes) -> bool:
 
 
 def decrypt_with_passphrase(data: bytes, passphrase: str) -> bytes:
-    """Return the content. Raises Denied for a wrong passphrase, and Failed if the file is damaged."""
+    """Decrypt a backup with a passphrase. Raises Denied for a wrong passphrase, and Failed if the backup is damaged."""
     import pyrage
 
     for _ in range(_SPEED_TESTS):
@@ -88,9 +90,9 @@ def decrypt_with_passphrase(data: bytes, passphrase: str) -> bytes:
 
 
 def decrypt_with_key(data: bytes, file: str) -> bytes:
-    """Return the content.
+    """Decrypt a backup with a private key.
 
-    file: contains private keys: one SSH key, or the output of age-keygen.
+    file: the path of an SSH private key, or of a key file from age-keygen.
     Raises UsageError if the file has no usable key, Denied for a wrong key, and Failed if the backup is damaged.
     """
     import pyrage
@@ -121,7 +123,7 @@ def _decrypt(data: bytes, keys: list[Any], wrong: str) -> bytes:
 
 
 def _explain(error: Exception, wrong: str) -> Denied | Failed:
-    """Return the error to raise. Only the library's message distinguishes a wrong key from a damaged file."""
+    """Convert a decryption error to Denied (wrong key) or Failed (damaged file), based on the library's message."""
     if str(error) in ("No matching keys found", "Decryption failed"):  # fixed format
         return Denied(wrong, "nothing was changed")
     return Failed("the backup is damaged or incomplete", "nothing was changed; use another backup")

@@ -1,4 +1,4 @@
-"""Removes the settings from a backup's corosync.conf that would give its author rights on the new host."""
+"""Removes settings from a backup's corosync.conf that would give the backup's author privileges on the new host."""
 
 from __future__ import annotations
 

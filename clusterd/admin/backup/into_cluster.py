@@ -49,9 +49,9 @@ class RestorePlan(NamedTuple):
 
     result:  the result of a dry run.
     total:   the number of entries that were compared.
-    changed: those of them that differ from the tree and may be restored.
-    named:   the paths that the user has given.
-    current: the tree at the time of the comparison. Later changes are never overwritten.
+    changed: the backup's entries that differ from the tree and may be restored.
+    named:   the paths that the user specified.
+    current: the tree at the time of the comparison. A restore never overwrites changes made after that time.
     """
 
     result: RestoredFiles
@@ -64,10 +64,14 @@ class RestorePlan(NamedTuple):
 def plan_restore(
     client: Client, backup: Backup, origin: Origin, paths: Sequence[str], *, other_cluster: bool
 ) -> RestorePlan:
-    """Compare a backup with the tree. Raises Conflict, Denied, and NotFound if the backup lacks one of the paths.
+    """Compare a backup with the tree, and return the plan for restoring it.
 
     paths:         the files and directories to restore; empty for all.
-    other_cluster: accept a backup of another cluster.
+    other_cluster: if True, accept a backup of another cluster.
+
+    Raises Conflict if the backup is from another cluster and `other_cluster` is False.
+    Raises Denied if the user may not change the cluster.
+    Raises NotFound if the backup lacks one of the paths.
     """
     cluster = client.connect().cluster
     if backup.cluster != cluster and not other_cluster:
@@ -104,7 +108,10 @@ def plan_restore(
 
 
 def restore_files(client: Client, plan: RestorePlan) -> Restoration:
-    """Write the planned files. First block restored guests from starting, because they may be running elsewhere."""
+    """Write the files in the restore plan to the tree.
+
+    Guests that the restore recreates are first blocked from starting, because they may be running elsewhere.
+    """
     if plan.result["held_guests"]:
         client.mkdir(HELD_GUESTS, parents=True)
     for vmid in plan.result["held_guests"]:

@@ -24,10 +24,10 @@ _MAX_KEYS = 1 << 20  # bytes
 
 
 class Protection(NamedTuple):
-    """The user's choice of how to encrypt a backup. Without any choice, KEYS is used if it exists.
+    """The user's choice of how to encrypt a backup. By default, the file `backup-keys` is used if it exists.
 
     keys, keys_file: public keys as text, and a file with more of them.
-    by_passphrase:   a passphrase was chosen explicitly.
+    by_passphrase:   True if the user explicitly chose a passphrase.
     read_passphrase: returns the passphrase. It is called only if there are no keys.
     """
 
@@ -65,10 +65,14 @@ class _Snapshot(NamedTuple):
 
 
 def write_backup(client: Client, target: Path, protection: Protection, keep: int | None = None) -> BackupFile:
-    """Write a backup and check it. Raises Conflict if the file exists, Denied and UsageError.
+    """Write a backup to a file, and verify it.
 
-    target: a new file, or a directory for dated files.
+    target: the path of a new file, or a directory in which to create a file named after the cluster and the date.
     keep:   the number of backups to keep in the directory; None for all.
+
+    Raises Conflict if the file already exists.
+    Raises Denied if the user may not back up the cluster.
+    Raises UsageError if the public keys or the passphrase are invalid.
     """
     for path in (target, target.absolute().parent):  # even looking at the target may hang, so both meanings are tried
         disk_probe.require_response(path)
@@ -139,7 +143,11 @@ def _public_keys(protection: Protection) -> list[Any]:
 
 
 def _read_keys(file: str) -> str:
-    """Read a file of public keys. KEYS must be a regular file, because the daemon's user could link it to a device."""
+    """Return the text of a file of public keys.
+
+    The default file, `backup-keys`, must be a regular file. Otherwise, the daemon's user could make this command read
+    a device by replacing the file with a link.
+    """
     if file != KEYS:
         return Path(file).read_text()
     with pin(file, follow=True) as pinned:

@@ -1,11 +1,11 @@
 """Restores a cluster from a backup on a host that is not in a cluster. The host becomes the cluster's only node.
 
-The host takes the place of one of the old nodes. The ring's keys are new, and the store starts a history of its own.
-Nodes of the old cluster that still exist therefore cannot interfere; they can join the restored cluster again.
-The copy has no arbiter, and leaves the original's keys and guests alone (restored_tree.py).
+The host takes the place of one of the old nodes. It gets new keys, and its store starts a new history. Any surviving
+nodes of the old cluster therefore cannot interfere, but they can join the restored cluster. The restored cluster has no
+arbiter, does not use the original cluster's keys, and does not start its guests (restored_tree.py).
 
-The files are written before the daemon starts, the configuration last. Until all steps are complete, an interrupted or
-failed restore is rolled back like an interrupted join (clusterd/admin/undo/).
+All files are written before the daemon starts, and the configuration is written last. An interrupted or failed restore
+is rolled back like an interrupted join (clusterd/admin/undo/).
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class NewHost:
 
 
 def old_nodes(backup: Backup) -> dict[str, NodeId]:
-    """Return the nodes in the backup's configuration: name -> id. Raises Failed."""
+    """Return the ids of the backup's nodes, by name. Raises Failed if the backup's configuration is invalid."""
     try:
         sections = ConfigDraft(backup.config).sections("nodelist", "node")
     except ConfigError as error:
@@ -83,8 +83,8 @@ def old_nodes(backup: Backup) -> dict[str, NodeId]:
 def plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> NewHost:
     """Plan how this host replaces the old node `name`, and return the resulting node.
 
-    given: the addresses from the command line. On other links, this host uses the old node's address if that is local,
-           or else its own address in the same network.
+    given: the link addresses from the command line. Every other link keeps the old node's address if this host has that
+           address. Otherwise, the link uses this host's address in the same network.
 
     Raises UsageError if no address is found, and Failed if the configuration is invalid.
     """
@@ -156,7 +156,10 @@ def old_arbiter(backup: Backup) -> OldArbiter | None:
 
 
 def check_restore(paths: NodePaths, backup: Backup, host: NewHost) -> StateImage:
-    """Check the requirements of `restore_host` without changing anything. Return the new tree. Raises ClientError."""
+    """Check that `restore_host` can succeed, without changing anything. Return the tree that it would write.
+
+    Raises a ClientError if a requirement is not met.
+    """
     create.check_no_corosync_cluster(paths)
     config, image = _configuration(host, bytes(range(authkey.IDENTITY))), restored_tree.build_tree(backup)
     if service.running_pid(paths) is None:  # a running daemon has the ports itself
@@ -174,7 +177,10 @@ def check_restore(paths: NodePaths, backup: Backup, host: NewHost) -> StateImage
 
 
 def _configuration(host: NewHost, identity: bytes) -> ClusterConfig:
-    """Return the configuration for the node with this private key. Raises Failed."""
+    """Return the restored configuration for this node. Raises Failed if it would be invalid.
+
+    identity: the node's private key. The matching public key is added to the configuration.
+    """
     draft = ConfigDraft(host.config)
     amend.set_node(draft, host.id, "identity", authkey.public_half(identity).hex())
     try:
@@ -184,7 +190,7 @@ def _configuration(host: NewHost, identity: bytes) -> ClusterConfig:
 
 
 def _check_ports(config: ClusterConfig, host: NewHost) -> None:
-    """Raise Conflict if another program has the UDP port of a link."""
+    """Raise Conflict if another program is using the UDP port of a link."""
     for link, address in host.links.items():
         port = config.transport.links[link].port
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
@@ -199,8 +205,9 @@ def _check_ports(config: ClusterConfig, host: NewHost) -> None:
 def restore_host(paths: NodePaths, swap: FileSwap, backup: Backup, host: NewHost, report: ReportStep) -> Started:
     """Replace this host's files with those of the backup, and start the cluster.
 
-    swap: this host's files, which this process must have locked.
-    If a step fails, everything is rolled back, and its error is raised.
+    If a step fails, all changes are rolled back and the step's error is raised.
+
+    swap: the FileSwap that replaces this host's files. This process must already have locked them.
     """
     image, identity = check_restore(paths, backup, host), os.urandom(authkey.IDENTITY)
     was_running = service.running_pid(paths) is not None
@@ -234,9 +241,9 @@ def restore_host(paths: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
 
 
 def write_store(paths: NodePaths, image: StateImage, me: NodeId) -> None:
-    """Write a new store that shares no history with the old cluster, and whose only member is this node.
+    """Write a new store whose only member is this node, and which shares no history with the old cluster.
 
-    The tree is at log index 1, because a store that starts at index 0 could be rebuilt from its log alone.
+    The restored tree gets log index 1. Index 0 would wrongly imply that the log alone can rebuild the store.
     """
     ring = RingId(1, me, int.from_bytes(os.urandom(4), "big"))
     epoch = EpochRecord(

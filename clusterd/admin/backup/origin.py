@@ -20,10 +20,10 @@ class Verification(TypedDict):
 
 
 class Origin(NamedTuple):
-    """The evidence about the author of a backup.
+    """The result of checking who made a backup.
 
-    signer: the fingerprint of the key that has signed it, or "".
-    doubt:  why the backup is not verified, or "" if it is.
+    signer: the fingerprint of the key that signed the backup, or "".
+    doubt:  why the backup could not be verified, or "" if it was verified.
     """
 
     signer: str
@@ -34,10 +34,12 @@ class Origin(NamedTuple):
 
 
 def open_backup(data: bytes, identity: str | None, read_passphrase: Callable[[], str]) -> tuple[Backup, bool]:
-    """Decrypt a backup. Return it, and whether it was encrypted with a passphrase. Raises ClientError.
+    """Decrypt and unpack a backup. Return the Backup, and True if it was encrypted with a passphrase.
 
-    identity:        the file with a private key.
+    identity:        the path of a file with a private key.
     read_passphrase: called only if the backup needs a passphrase.
+
+    Raises a ClientError if the backup cannot be decrypted or unpacked.
     """
     if encryption.needs_passphrase(data):
         if not (passphrase := read_passphrase()):  # a forger could have used it
@@ -49,11 +51,11 @@ def open_backup(data: bytes, identity: str | None, read_passphrase: Callable[[],
 
 
 def check_origin(backup: Backup, expected: str | None, by_passphrase: bool, client: Client | None) -> Origin:
-    """Return the backup's origin. Raises Denied if it contradicts `expected`.
+    """Check who made a backup. Raises Denied if `expected` is given and that key did not sign the backup.
 
-    expected:      the fingerprint of the key that must have signed it.
-    by_passphrase: a passphrase has opened the backup, which proves that its author knew the passphrase.
-    client:        the running cluster, or None on a new host.
+    expected:      the fingerprint of the required signing key.
+    by_passphrase: True if a passphrase decrypted the backup, which proves that its author knew the passphrase.
+    client:        a connection to the running cluster, or None on a new host.
     """
     signer = backup.signer
     if expected and signer != expected:

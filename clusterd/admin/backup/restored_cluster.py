@@ -61,11 +61,14 @@ def check_no_cluster(paths: NodePaths) -> None:
 
 
 def choose_node(backup: Backup, name: str | None, ask: Callable[[str], str]) -> str:
-    """Return the old node to replace: `name` if given, else the node named like this host, else the only node.
+    """Return the name of the node in the backup that this host replaces.
 
-    ask: asks the user if none of these applies. It returns "" if no user can answer.
+    This is `name`, if given. The default is the node with this host's name or, failing that, the backup's only node.
 
-    Raises Failed and UsageError.
+    ask: asks the user to choose if there is no default. It returns "" if no user can answer.
+
+    Raises Failed if the backup's configuration is invalid or has no nodes.
+    Raises UsageError if no node is chosen, or if the chosen node is not in the backup.
     """
     nodes, host = [*new_host.old_nodes(backup)], create.host_name()
     if not nodes:
@@ -90,11 +93,11 @@ def restore_cluster(
     dry_run: bool,
     report: Report,
 ) -> RestoredCluster:
-    """Make this host the only node of the backup's cluster, and start it. Call `check_no_cluster` first.
+    """Start the backed-up cluster with this host as its only node. Call `check_no_cluster` first.
 
-    name:    the old node that this host replaces (`choose_node`).
-    links:   this host's addresses, where they differ from the old node's.
-    confirm: receives the result so far, after all warnings and before any change. It raises an error to cancel.
+    name:    the old node that this host replaces (see `choose_node`).
+    links:   this host's addresses on the links where they differ from the old node's.
+    confirm: called with the preliminary result, after all warnings and before any change. It raises an error to cancel.
     """
     steps, held = Recorder(report), restored_tree.find_guests(backup.files)
     host = new_host.plan_host(backup, name, dict(links))
@@ -149,7 +152,10 @@ def _join_some(texts: Sequence[str]) -> str:
 
 
 def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[NextCommand]:
-    """Return the commands that let the restored cluster take over from the original, each with its host and purpose."""
+    """Return the commands that let the restored cluster take over from the original one.
+
+    Each item contains the command, the host on which to run it, and its purpose.
+    """
     rows = []
     if arbiter and not arbiter.signed_by_hand:
         rows.append((arbiter.host, "clusterd-qnetd invite", f"on {arbiter.host}, create a new token"))
@@ -161,7 +167,7 @@ def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[NextCommand
 
 
 def _describe_limits(paths: NodePaths, arbiter: OldArbiter | None, held: list[int]) -> Iterator[str]:
-    """Yield warnings about what the restore omits or stops: the arbiter, the backup's guests and this host's guests."""
+    """Yield warnings about how the restore affects the arbiter, the backup's guests and this host's guests."""
     if arbiter:
         yield f"the arbiter {arbiter.host} is left out, because the original cluster may still use it"
     if arbiter and arbiter.heuristics:

@@ -49,7 +49,7 @@ _PROXMOX_TICKET_KEYS = ("priv/authkey.key", "authkey.pub", "authkey.pub.old")
 
 
 def is_key(path: str) -> bool:
-    """Return True if the file is a key by which the arbiter, browsers or Proxmox VE identify a cluster or node."""
+    """Return True if the file is a key that the arbiter, browsers or Proxmox VE use to identify a cluster or node."""
     node = node_of(path)
     own = certificate_path(node), key_path(node)
     return path in (
@@ -70,12 +70,12 @@ def without_keys(backup: Backup) -> Backup:
 
 
 def find_guests(paths: Iterable[str]) -> list[int]:
-    """Return the numbers of the guests whose files are among these paths."""
+    """Return the numbers of the guests whose configuration files are among these paths."""
     return sorted({guest.number for path in paths if (guest := parse_guest_path(path))})
 
 
 def arbiter_account(backup: Backup) -> ArbiterAccount | None:
-    """Return the backed-up cluster's certificate for its arbiter, or None if it is missing or damaged."""
+    """Return the certificate that the backed-up cluster used with its arbiter; None if it is missing or damaged."""
     with suppress(KeyError, ValueError):
         found = DeviceCredentials.decode(backup.files[credentials.PATH].data)
         return ArbiterAccount(found.certificate, not found.nodes)

@@ -14,9 +14,11 @@ from transport.io.files import sync_directory, write_durably
 
 
 def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: str, signing_key: bytes) -> int:
-    """Write an encrypted backup with mode 0600, and return its size in bytes. Raises OSError and Failed.
+    """Write an encrypted backup with mode 0600, and return its size in bytes.
 
-    The file gets its name only after it has been read back, decrypted and unpacked.
+    The file is renamed to `target` only after it has been read back, decrypted and unpacked.
+
+    Raises OSError if the file cannot be written or read, and Failed if the verification fails.
     """
     data, decrypt = encryption.encrypt_for_check(archive.pack(backup, signing_key), keys, passphrase)
     unchecked = target.with_name(f"{target.name}.unchecked")

@@ -1,8 +1,10 @@
 """Signs backups with the key of the cluster's certificate authority, and checks their signatures.
 
-Anyone can encrypt a file for a public key, so encryption alone does not show who made a backup. The authority's key
-serves here because it exists without a write, and is replaced whenever a node that knew it is removed. A signer is
-identified by its fingerprint: the SHA-256 of its public key (SubjectPublicKeyInfo in DER), in hexadecimal.
+Anyone who has a public key can encrypt a file with it, so encryption alone does not show who made a backup. The
+authority's key is used for two reasons. It already exists, so making a backup requires no write to the tree. It is also
+replaced whenever a node that had access to it is removed.
+
+A signer is identified by its fingerprint: the SHA-256 of its public key (SubjectPublicKeyInfo in DER), in hexadecimal.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ _CONTEXT = b"clusterd backup\n"
 
 
 def read_key(client: Client) -> bytes:
-    """Return the signing key in PEM format, or b"" if the cluster has no key or a removed node knows the key."""
+    """Return the signing key in PEM format. Return b"" if the cluster has none, or if a removed node has a copy."""
     found, _ = certificate_renewal.read_certificates(client)
     replacement = certificate_renewal.plan_renewal(found, dt.datetime.now(dt.UTC)).authority
     if found.authority is None or (replacement is not None and not _is_same(replacement.key, found.authority.key)):
@@ -40,19 +42,19 @@ def _is_same(key: bytes, other: bytes) -> bool:
 
 
 def fingerprint(key: bytes) -> str:
-    """Return the fingerprint of a signing key in PEM format, or "" for b""."""
+    """Return the fingerprint of a signing key that is given in PEM format; "" if the key is empty."""
     return hashlib.sha256(_public_half(_load(key))).hexdigest() if key else ""
 
 
 def sign(key: bytes, data: bytes) -> str:
-    """Return the public key and the signature, both in base64, separated by a space."""
+    """Sign the data. Return the public key and the signature, both in base64, separated by a space."""
     private = _load(key)
     signature = private.sign(_CONTEXT + data, *_algorithm(private.public_key()))
     return b" ".join(map(base64.b64encode, (_public_half(private), signature))).decode()
 
 
 def verify(text: str, data: bytes) -> str:
-    """Return the fingerprint of the key that has signed the data. Raises ValueError.
+    """Verify a signature, and return the signing key's fingerprint. Raises ValueError if the signature is invalid.
 
     text: the result of `sign`. Anyone can sign with a key of their own, so the caller must check the fingerprint.
     """

@@ -72,7 +72,7 @@ def arbiter(facts: NodeFacts) -> Result:
 
 
 def _without_arbiter(status: Status, in_lab: bool) -> Result:
-    """Warn about a two-node cluster without an arbiter, which cannot safely tolerate the failure of either node."""
+    """Warn if the cluster has two nodes but no arbiter, because the failure of one node can then stop both."""
     if len(status["nodes"]) != 2:
         return skipped("the cluster has none")
     text = "two nodes without an arbiter: neither can tell whether the other has failed, so a failure can stop both"
@@ -82,10 +82,10 @@ def _without_arbiter(status: Status, in_lab: bool) -> Result:
 
 
 def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, float]:
-    """Connect to the arbiter with the cluster's key.
+    """Test the connection to the arbiter, using the cluster's key. Raises ClientError.
 
-    Return the days until the cluster's certificate expires, and the seconds by which the arbiter's clock is ahead of
-    this host's. A corosync-qnetd does not report its clock, so the second value is 0. Raises ClientError.
+    Return two values: the days until the cluster's certificate expires, and the arbiter's clock offset in seconds.
+    The offset is positive if the arbiter is ahead of this host. It is 0 for corosync-qnetd, which reports no time.
     """
     import datetime as dt
 

@@ -41,7 +41,10 @@ def certificates(facts: NodeFacts) -> Result:
 
 
 def trust_store(facts: NodeFacts) -> Result | None:
-    """Warn if the system trusts the cluster's current CA, or an earlier one whose key a removed node still has."""
+    """Warn if this host's trust store contains the cluster's CA.
+
+    An earlier CA of the cluster also counts, because a removed node still has its key.
+    """
     from clusterd.paths import AUTHORITY
 
     found = facts.query("files", [AUTHORITY]) if facts.status is not None and facts.is_host else None

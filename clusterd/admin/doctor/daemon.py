@@ -65,7 +65,7 @@ def _read_tail(log: Path) -> list[str]:
 
 
 def quorum(facts: NodeFacts) -> Result:
-    """Check that the node is quorate. If it is not, the list of the cluster's problems explains why."""
+    """Check that the node is quorate. If it is not, the problems that the daemon reports explain why."""
     status = facts.status
     if status is None:
         return skipped("no daemon")
@@ -75,7 +75,10 @@ def quorum(facts: NodeFacts) -> Result:
 
 
 def versions(facts: NodeFacts) -> Result:
-    """Check that all nodes have reported their versions. Differences are listed among the cluster's problems."""
+    """Check that all online nodes have reported their clusterd version.
+
+    Version mismatches are not checked here, because the daemon reports them as problems.
+    """
     from clusterd.health.clock_report import read_reports
 
     if facts.status is None:

@@ -20,7 +20,7 @@ _DEEP = "clusterctl doctor --deep"
 
 
 def store(facts: NodeFacts) -> Result:
-    """Report what the daemon found when it last read its store back from disk."""
+    """Report the result of the daemon's last verification of its store on disk."""
     if facts.status is None:
         return skipped("no daemon")
     found = facts.status["store"]

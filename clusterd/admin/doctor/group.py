@@ -1,4 +1,4 @@
-"""Reports the rights that the group in the `uidgid` section had up to version 0.3.0 and has since lost."""
+"""Reports which rights the group in corosync.conf's `uidgid` section has lost since version 0.3.0."""
 
 from __future__ import annotations
 

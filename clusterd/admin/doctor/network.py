@@ -69,7 +69,7 @@ def ports(facts: NodeFacts) -> Result:
 
 
 def firewall(facts: NodeFacts) -> Result:
-    """Check that nftables accepts the packets that this node exchanges with the others."""
+    """Check that nftables accepts the cluster traffic between this node and the other nodes."""
     if facts.config is None:
         return skipped("no valid configuration")
     if facts.links and all(path["state"] == "up" or path.get("reason_code") == "lossy" for path in facts.links):
@@ -102,7 +102,7 @@ def _legacy_tables() -> str:
 
 
 def _packets(facts: NodeFacts) -> list[Packet]:
-    """Return one packet to and one packet from each other node, on each link."""
+    """Return sample packets for the firewall check: one inbound and one outbound for each peer and link."""
     from clusterd.config.values import parse_ip
 
     assert facts.config is not None
@@ -122,7 +122,11 @@ def _packets(facts: NodeFacts) -> list[Packet]:
 
 
 def check_ruleset(ruleset: str, packets: Sequence[Packet], saved: Mapping[str, str] = MappingProxyType({})) -> Result:
-    """Check that a ruleset accepts these packets. ruleset, saved: see `PacketFilter`."""
+    """Check that a firewall ruleset accepts these packets.
+
+    ruleset: the output of `nft -j list ruleset`.
+    saved:   the output of `iptables-save` for each address family (see `PacketFilter`).
+    """
     try:
         rules = PacketFilter(ruleset, saved)
     except ValueError as error:
@@ -145,7 +149,10 @@ def check_ruleset(ruleset: str, packets: Sequence[Packet], saved: Mapping[str, s
 
 
 def shared_interfaces(facts: NodeFacts) -> Result:
-    """Check that there are at least two links, and that no two share a network card, whose failure would break both."""
+    """Check that there are at least two links, and that no two links share a network card.
+
+    The failure of a shared card would take down both links.
+    """
     if facts.config is None:
         return skipped("no valid configuration")
     own = _own_links(facts)
@@ -176,10 +183,10 @@ def shared_interfaces(facts: NodeFacts) -> Result:
 
 
 def physical_interfaces(interface: str, net: Path = Path("/sys/class/net")) -> set[str]:
-    """Return the network cards below a bridge, bond or VLAN, or the interface itself if it is none of these.
+    """Return the network cards underneath a bridge, bond or VLAN. For any other interface, return the interface itself.
 
-    Bridge ports with neither a device nor a lower interface belong to guests, and are omitted. If all ports are like
-    that, as in a container, they all count as network cards.
+    A bridge port that has neither a hardware device nor an underlying interface belongs to a guest, and is omitted.
+    If all ports of a bridge are of this kind, as in a container, they are treated as network cards.
     """
     lower = [entry.name.removeprefix("lower_") for entry in (net / interface).glob("lower_*")]
     own = [one for one in lower if (net / one / "device").exists() or any((net / one).glob("lower_*"))]
@@ -187,7 +194,10 @@ def physical_interfaces(interface: str, net: Path = Path("/sys/class/net")) -> s
 
 
 def clocks(facts: NodeFacts) -> Result:
-    """Check that the other nodes have reported their clocks. Differences are listed among the cluster's problems."""
+    """Check that the other online nodes have reported their time.
+
+    Excessive clock differences are not checked here, because the daemon reports them as problems.
+    """
     from clusterd.health.clock_report import read_reports
 
     if facts.status is None:

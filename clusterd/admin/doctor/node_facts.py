@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 class Repairable(Protocol):
     def hint(self) -> str:
-        """Return a hint that names the damaged file blocking the daemon's start and the next step, or ""."""
+        """Return a hint naming the damaged file that keeps the daemon from starting, and the fix; "" if none."""
 
 
 class SelectedNode(Protocol):
@@ -63,16 +63,16 @@ def _read_options(pid: int) -> DaemonOptions:
 
 
 class NodeFacts:
-    """Collects facts about the checked node, each on first use. Unknown facts are None.
+    """Collects facts about the node being checked. Each fact is loaded on first use, and is None if it is unknown.
 
-    Only `client` raises an error if the daemon does not answer. Facts that depend on `options` raise NotFound if the
-    given lab or its node does not exist.
+    If the daemon does not answer, only the method `client` raises an error. Facts that depend on `options` raise
+    NotFound if the selected lab or lab node does not exist.
 
     config_errors: the errors in the configuration file.
-    query_error:   the message of the last failed query, or "".
+    query_error:   the error message of the last failed query, or "".
     query_hint:    the hint of the last failed query, or "".
-    verify_error:  why `verify_store` has failed, or "".
-    is_hung:       True if the daemon has its socket open, but did not answer the last failed query.
+    verify_error:  the reason why `verify_store` failed, or "".
+    is_hung:       True if the daemon's socket is open, but the last failed query got no answer.
     """
 
     def __init__(self, selected: SelectedNode) -> None:
@@ -90,7 +90,7 @@ class NodeFacts:
         return self._selected.client()
 
     def query(self, operation: str, *arguments: Any, **named: Any) -> Any:
-        """Call a client method and return its answer, or None if it fails."""
+        """Call the client method named `operation`, and return its result, or None if the call fails."""
         return self._ask(lambda client: getattr(client, operation)(*arguments, **named))
 
     def verify_store(self) -> None:
@@ -146,7 +146,10 @@ class NodeFacts:
 
     @cached_property
     def options(self) -> DaemonOptions:
-        """The options of the running daemon, or else those of the given lab node, or the defaults."""
+        """The options of the running daemon.
+
+        If no daemon is running, these are the options of the selected lab node or, outside a lab, the defaults.
+        """
         if self.pid is not None:
             return _read_options(self.pid)
         if self._selected.node:
@@ -174,7 +177,7 @@ class NodeFacts:
 
     @property
     def is_host(self) -> bool:
-        """True if the checked daemon is the host's own."""
+        """True if the checked daemon is this host's regular daemon: it uses the default socket and is not in a lab."""
         return not self.lab and self.options.socket == DEFAULT_SOCKET
 
     @cached_property
@@ -188,13 +191,13 @@ class NodeFacts:
 
     @cached_property
     def damage_hint(self) -> str:
-        """A hint that names the damaged file blocking the daemon's start and the next step, or ""."""
+        """A hint naming the damaged file that keeps the daemon from starting, and the fix; "" if there is none."""
         node = self._selected.stopped_node() if self.status is None else None
         return node.hint() if node is not None else ""
 
     @property
     def no_cluster(self) -> bool:
-        """True if neither corosync.conf nor a backup copy exists. False if this user lacks permission to check."""
+        """True if neither corosync.conf nor its backup copy exists. False if this user lacks permission to check."""
         return is_missing(str(self.options.config)) and not self.damage_hint
 
     @cached_property

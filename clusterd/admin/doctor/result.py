@@ -1,6 +1,6 @@
-"""Defines the result of a `doctor` check: a Problem like those of `status`, or Passed.
+"""Defines the result of a `doctor` check, which is either Passed or a Problem as reported by `status`.
 
-A text is one sentence. Its subject may be the check's name, as in `clocks: differ by at most 0.01 s`.
+A result's text is one sentence. It may continue from the check's name, as in `clocks: differ by at most 0.01 s`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,10 @@ from clusterd.health import problems
 
 
 class Passed(NamedTuple):
-    """A check that found no problem. skipped: why it could not run; None if it ran."""
+    """The result of a check that found no problem.
+
+    skipped: the reason why the check could not run, or None if it ran.
+    """
 
     text: str
     advice: str = ""
@@ -31,7 +34,10 @@ def skipped(reason: str, advice: str = "") -> Passed:
 
 
 def warning(text: str, fix: str, code: str = "") -> Problem:
-    """Return a warning. code: one of docs/reference/problem-codes.md; by default, it follows from the check's name."""
+    """Return a warning as the result of a check.
+
+    code: a code from docs/reference/problem-codes.md. By default, it is derived from the check's name.
+    """
     return problems.warning("", None, text, fix, code=code)
 
 

@@ -73,9 +73,9 @@ CHECK_TIMEOUT = 15.0
 
 
 def examine(facts: NodeFacts, deep: bool = False) -> list[dict[str, Any]]:
-    """Run all checks, and return their results as the rows of `--json`.
+    """Run all checks, and return their results as the rows of `doctor --json`.
 
-    deep: first have the daemon read its store back from disk, and repair any damage.
+    deep: if True, the daemon first reads its store back from disk and repairs any damage.
     """
     if deep:
         facts.verify_store()
@@ -83,7 +83,7 @@ def examine(facts: NodeFacts, deep: bool = False) -> list[dict[str, Any]]:
 
 
 def to_row(name: str, found: Result) -> dict[str, Any]:
-    """Return a result in the words of `doctor --json`, where an error has the state `problem`."""
+    """Convert a check's result to a row of `doctor --json`. The severity `error` becomes the state `problem`."""
     if isinstance(found, Passed):
         state = "ok" if found.skipped is None else None
         row = {"name": name, "state": state, "message": found.text, "advice": found.advice or None}
@@ -100,7 +100,7 @@ def to_row(name: str, found: Result) -> dict[str, Any]:
 
 
 def _find(facts: NodeFacts) -> Iterator[tuple[str, Result]]:
-    """Yield the results of all checks, each with the problems that the daemon reports about the same subject."""
+    """Run all checks and yield their results, together with the related problems that the daemon reports."""
     sources = extensions.load_all("problems").values()
     checks = [*CHECKS, *(row for source in sources for row in extensions.load(source.checks))]
     reports: dict[str, list[Problem]] = {name: [] for name, _ in checks}

@@ -7,7 +7,10 @@ from clusterd.admin.doctor.result import Result, ok, skipped, warning
 
 
 def root_keys(facts: NodeFacts) -> Result:
-    """Warn about symbolic links from SSH's files into the tree, which `updatecerts --ssh` created in version 0.3."""
+    """Warn if SSH key files are symbolic links into the cluster's file tree.
+
+    In version 0.3, `updatecerts --ssh` created such links.
+    """
     from clusterd.admin import ssh_host
 
     if not facts.is_host:

@@ -1,6 +1,6 @@
-"""Reports what an update from version 0.3 means for this host. A check returns None unless it applies.
+"""Reports how an update from version 0.3 affects this host. Each check returns None if it does not apply.
 
-A result `ok` needs no action. The release notes list all rights that were taken away.
+An `ok` result is informational and requires no action. The release notes list all rights that the update removes.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _OLD = "0.3."
 
 
 def old_nodes(facts: NodeFacts) -> Result | None:
-    """Warn about nodes that still run version 0.3 with its wider rights, if this node is already updated."""
+    """Warn if this node is updated but other nodes still run version 0.3, which grants broader permissions."""
     from clusterd.health.clock_report import read_reports
 
     if facts.status is None or facts.status["node"]["version"].startswith(_OLD):
@@ -38,7 +38,7 @@ def old_nodes(facts: NodeFacts) -> Result | None:
 
 
 def corosync_users(facts: NodeFacts) -> Result | None:
-    """Describe the reduced rights in corosync's services of the users and groups listed in corosync.conf's `uidgid`."""
+    """Report that the users and groups in corosync.conf's `uidgid` now have fewer rights in corosync's services."""
     from clusterd.admin.processes import replaced_units
     from clusterd.config.parser import Problems, parse
 
@@ -54,7 +54,10 @@ def corosync_users(facts: NodeFacts) -> Result | None:
 
 
 def heuristics(facts: NodeFacts) -> Result | None:
-    """Suggest a possible cause if the heuristics fail on this node. The daemon reports the failure itself."""
+    """If the quorum device's heuristics fail on this node, point out that they had more privileges in version 0.3.
+
+    The daemon reports the failure itself.
+    """
     if facts.status is None:
         return None
     failed = ("heuristics_failed", facts.status["node"]["id"])
@@ -65,7 +68,7 @@ def heuristics(facts: NodeFacts) -> Result | None:
 
 
 def old_backups(facts: NodeFacts) -> Result | None:
-    """Count the daily backups from before the update."""
+    """Report how many daily backups were made before the update from version 0.3."""
     count = 0
     with suppress(OSError):  # there was no update, or this user cannot see them
         if facts.is_host:

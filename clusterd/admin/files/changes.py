@@ -1,4 +1,4 @@
-"""Makes conditional changes to files. Each function returns the same fields as the unconditional operation."""
+"""Makes conditional changes to files. Each function's result has the same fields as its unconditional counterpart."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ class WriteOptions(TypedDict, total=False):
 
 
 def put_locked(client: Client, path: str, data: bytes, lock: str, token: int, **write: Unpack[WriteOptions]) -> Written:
-    """Write a file only if a lock still has this token. Raises Conflict otherwise."""
+    """Write a file only if `token` is still the lock's current fencing token. Raises Conflict otherwise."""
     done = client.transaction([{"op": "put", "path": path, "data": data}], {f"{LEASES}/{lock}": token}, **write)
     return {"path": path.strip("/"), "revision": done["revision"], "size": len(data), "durable_on": done["durable_on"]}
 
 
 def remove(client: Client, path: str, recursive: bool, revision: int | None, **write: Unpack[WriteOptions]) -> Changed:
-    """Remove a file or directory. Raises Conflict if a revision is given and the entry has another one."""
+    """Remove a file or directory. Raises Conflict if `revision` is given and does not match the entry's revision."""
     if revision is None:
         return client.remove(path, recursive=recursive, **write)
     done = client.transaction([{"op": "rm", "path": path, "recursive": recursive}], {path: revision}, **write)

@@ -59,7 +59,10 @@ class RestoredVersion(TypedDict):
 
 
 def list_changes(client: Client, path: str, limit: int) -> History:
-    """Return the latest changes at and below a path, each with the name of its node. Raises NotFound."""
+    """Return the latest changes to a path and everything below it, each with the name of the node that made it.
+
+    Raises NotFound if this node has no record of the path.
+    """
     path = _plain(path)
     found = client.history(path, limit)
     names = {node["id"]: node["name"] for node in client.nodes()["nodes"]}
@@ -98,9 +101,10 @@ def format_differences(result: Differences) -> str:
 
 
 def restore_version(client: Client, path: str, revision: int | None) -> tuple[RestoredVersion, Restoration]:
-    """Write an earlier version of a file or directory as a new one. Return the result, and its details.
+    """Restore an earlier version of a file or directory. Return the result, and a Restoration with the details.
 
-    revision: None for the version before the entry was deleted. Raises UsageError if it has not been deleted.
+    revision: the revision to restore, or None for the last version of a deleted entry.
+    Raises UsageError if `revision` is None and the entry still exists.
     """
     from cfs.log.dropped_tail import DiscardedEntry
     from clusterd.admin.files.restoring import Restoration
@@ -121,7 +125,10 @@ def restore_version(client: Client, path: str, revision: int | None) -> tuple[Re
 
 
 def _find_last_version(client: Client, path: str, exists: bool) -> int:
-    """Return the last revision before an entry was deleted. Raises UsageError if the user must choose one."""
+    """Return the last revision before an entry was deleted.
+
+    Raises UsageError if the entry still exists, or was moved or lost. The user must then specify a revision.
+    """
     hint = f"nothing was changed; add --revision with one from `clusterctl fs log {quote(path or '/')}`"
     if exists:
         raise UsageError(f"{path or '/'} exists, so the version to restore must be given", hint)
@@ -136,7 +143,7 @@ def _plain(path: str) -> str:
 
 
 def _read(client: Client, path: str, revision: int) -> dict[str, bytes]:
-    """Return the files at and below a path as they were at a revision, by their present names."""
+    """Return the contents that the files at and below `path` had at an earlier revision, keyed by current path."""
     try:
         entries = client.at(path, revision)
     except NotFound:
@@ -151,7 +158,7 @@ def _by_present_name(path: str, entries: list[PastEntry]) -> dict[str, PastEntry
 
 
 def _compare(path: str, old: bytes | None, new: bytes | None, labels: tuple[str, str]) -> Difference:
-    """Return a file's sizes and the unified diff of its two versions, or None instead if it is not a text file."""
+    """Return the sizes of two versions of a file, and their unified diff. The diff is None for a binary file."""
     sizes = [None if data is None else len(data) for data in (old, new)]
     row = Difference(path=path, before=sizes[0], after=sizes[1], diff=None)
     try:

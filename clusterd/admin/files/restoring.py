@@ -54,9 +54,11 @@ class Restoration:
     rows: list[RestoredEntry] = field(default_factory=list)
 
     def run(self, client: Client, current: Mapping[str, Entry]) -> None:
-        """Restore the entries one by one. Continue if one is refused, but stop if nothing can be written.
+        """Restore the entries one by one.
 
-        current: the tree's entries, at least those at the paths to restore.
+        If one entry is refused, continue with the next. If the tree cannot be written to at all, stop.
+
+        current: the tree's current entries. It must cover at least the paths to restore.
         """
 
         stopped = None
@@ -88,9 +90,11 @@ class Restoration:
 
     @property
     def status(self) -> int:
-        """The exit status: 1 if an entry was refused, incomplete, or skipped although it was named.
+        """The command's exit status.
 
-        Otherwise 6 if the tree kept a different file, else 0.
+        1: an entry was refused or incomplete, or an explicitly named entry was skipped.
+        6: none of the above, but an existing file with different contents was not overwritten.
+        0: in all other cases.
         """
         results = {row["result"] for row in self.rows if row["result"] != "left_out" or row["path"] in self.named}
         return 1 if results & {"refused", "incomplete", "left_out"} else 6 if "other" in results else 0
@@ -104,7 +108,7 @@ class Restoration:
     def _restore(
         self, client: Client, kept: DiscardedEntry, entry: Entry | None, again: bool = True
     ) -> tuple[str, int | None]:
-        """Restore one entry. Return the result and the revision of the entry in the tree."""
+        """Restore one entry. Return the result (a key of RESULTS) and the entry's revision in the tree."""
         now = compare(client, kept, entry)
         if now == "same":
             return now, entry["revision"] if entry else None
@@ -149,7 +153,7 @@ def find_revived(entries: Iterable[DiscardedEntry]) -> list[access.Revived]:
 
 
 def _is_unchanged(client: Client, kept: DiscardedEntry, entry: Entry | None) -> bool:
-    """Return True if the tree is known to have this version."""
+    """Return True if the tree's entry matches the saved version `kept`. Return False if reading it is denied."""
     try:
         return kept.type != "removed" and compare(client, kept, entry) == "same"
     except Denied:
@@ -157,9 +161,9 @@ def _is_unchanged(client: Client, kept: DiscardedEntry, entry: Entry | None) -> 
 
 
 def exclusion_reason(path: str, named: Iterable[str]) -> str:
-    """Return the reason for skipping a file, or "".
+    """Return the reason why a file must not be restored, or "" if it may be.
 
-    Locks are never restored. corosync.conf and files that can grant access are restored only if `named` lists them.
+    Locks are never restored. corosync.conf and any file that can grant access are restored only if listed in `named`.
     """
     if path in (CONFIGURATION, f"{CONFIGURATION}.new") and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"

@@ -55,7 +55,10 @@ def find_matches(client: Client, root: Entry, pattern: re.Pattern[str]) -> Itera
 
 
 def _walk(client: Client, path: str) -> Iterator[Entry]:
-    """Yield all entries below a directory, each directory before its contents. One page per level is in memory."""
+    """Yield all entries below a directory, each directory before its contents.
+
+    Listings are fetched in pages, and only one page per directory level is held in memory.
+    """
     for page in client.pages(path):
         for entry in page["entries"]:
             yield entry

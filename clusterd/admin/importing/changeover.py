@@ -54,18 +54,18 @@ class Changeover(ABC):
         self.finish()
 
     def _complete(self, stage: Stage) -> Iterator[list[NodeId]]:
-        """Report that this node has completed a stage, and wait until all have."""
+        """Report that this node has completed a stage, and wait until all other nodes have completed it too."""
         self.lockstep.stage = stage
         while behind := self.lockstep.behind(stage):
             yield behind
 
     @abstractmethod
     def is_cleared(self) -> bool:
-        """Return True if an earlier run has recorded, with `clear`, that this host may start the target stack."""
+        """Return True if this host may start the target stack, because an earlier run has called `clear`."""
 
     @abstractmethod
     def describe(self) -> None:
-        """Collect the facts that the other nodes need (Report.facts)."""
+        """Collect the data about this host that the other nodes need. It is sent to them in Report.facts."""
 
     @abstractmethod
     def compare(self) -> None:
@@ -76,7 +76,7 @@ class Changeover(ABC):
 
     @abstractmethod
     def begin(self) -> None:
-        """Record that this host is switching to the target stack. This revokes any `clear` for the other stack."""
+        """Record that this host is switching to the target stack. Revoke any permission to start the other stack."""
 
     @abstractmethod
     def release_resources(self) -> None:
@@ -88,7 +88,7 @@ class Changeover(ABC):
 
     @abstractmethod
     def stop_stacks(self) -> None:
-        """Stop the cluster stack of this host, whichever it is, and prevent the old one from starting at boot."""
+        """Stop whichever cluster stack is running on this host, and prevent the old stack from starting at boot."""
 
     @abstractmethod
     def prepare(self) -> None:
@@ -104,7 +104,7 @@ class Changeover(ABC):
 
     @abstractmethod
     def find_missing(self, quorate: bool) -> list[NodeId]:
-        """Return the nodes for which this node has to wait.
+        """Return the nodes that this node is still waiting for after starting the new stack.
 
         quorate: if True, wait only until this node is quorate. If False, wait for all nodes.
         """
@@ -119,4 +119,4 @@ class Changeover(ABC):
 
     @abstractmethod
     def finish(self) -> None:
-        """Carry out the remaining steps, which no other node waits for."""
+        """Carry out the final steps of the changeover on this host. No other node waits for them."""

@@ -1,6 +1,7 @@
-"""Exchanges the nodes' reports (lockstep.py) over the old cluster's networks, and reserves that cluster's UDP ports.
+"""Exchanges the nodes' progress reports (lockstep.py) during a changeover, and reserves the cluster's UDP ports.
 
-The reports use a port from the range that firewalls allow between the nodes of a cluster, but which no link uses.
+The reports travel over the old cluster's networks. They use a port that no link uses, but that lies within the range
+that firewalls allow between cluster nodes.
 """
 
 from __future__ import annotations
@@ -41,10 +42,10 @@ def find_addresses(config: ClusterConfig) -> dict[NodeId, dict[LinkId, str]]:
 
 
 class Channel:
-    """Sends this node's reports and receives those of the others.
+    """Sends this node's progress reports, and receives those of the other nodes.
 
     peers:     the addresses of the other nodes.
-    other_key: the nodes whose last message had a wrong signature. Senders are identified by address and port.
+    other_key: the nodes whose last message had an invalid signature. Senders are identified by address and port.
     """
 
     def __init__(self, config: ClusterConfig, peers: Mapping[NodeId, Sequence[str]]) -> None:
@@ -60,9 +61,10 @@ class Channel:
 
     @contextlib.contextmanager
     def exchange_reports(self, lockstep: Lockstep, agreement: KeyAgreement | None = None) -> Iterator[None]:
-        """Exchange reports on a separate thread until the context exits.
+        """Exchange progress reports with the other nodes on a separate thread, until the `with` block ends.
 
-        Some steps take a long time. Meanwhile, the other nodes must learn that this node has completed the last stage.
+        A thread is needed because some steps take a long time. During such a step, the other nodes must still be
+        informed that this node has completed the previous stage.
 
         agreement: if given, exchange the messages of this key agreement instead of the reports.
         """
@@ -87,7 +89,7 @@ class Channel:
         return {node for node, heard in self._heard.items() if time.monotonic() - heard > seconds}
 
     def _exchange(self, lockstep: Lockstep, party: Lockstep | KeyAgreement) -> None:
-        """Send this node's report to all others, and receive theirs for a moment."""
+        """Send this node's report to all other nodes, then listen briefly for their reports."""
         for node, addresses in self._peers.items():
             for ip in addresses:
                 with contextlib.suppress(OSError):  # the link is down
@@ -105,12 +107,12 @@ class Channel:
 
 
 def hold_ports(config: ClusterConfig, own: Mapping[LinkId, str], held: Collection[LinkId] = ()) -> contextlib.ExitStack:
-    """Occupy this node's ports, so that no cluster stack can start on this host.
+    """Bind this node's cluster ports, so that no cluster stack can start on this host.
 
-    Return the sockets, which free the ports when they are closed. Raises Failed if a port is in use.
+    Return an ExitStack that releases the ports when it is closed. Raises Failed if a port is in use.
 
-    own:  this node's addresses. Those that the host does not have are skipped: both stacks run without such a link.
-    held: links to skip as well.
+    own:  link -> this node's address. An address that this host does not have is skipped, as it is by both stacks.
+    held: links whose ports are already bound, and are therefore skipped too.
     """
     with contextlib.ExitStack() as opened:
         for link, ip in own.items():
@@ -120,7 +122,10 @@ def hold_ports(config: ClusterConfig, own: Mapping[LinkId, str], held: Collectio
 
 
 def try_ports(config: ClusterConfig, own: Mapping[LinkId, str], stacks: Collection[int]) -> None:
-    """Raise Failed if one of this node's ports is in use, other than by the processes in `stacks`."""
+    """Raise Failed if one of this node's cluster ports is in use by anything other than a cluster stack.
+
+    stacks: the process ids of the running cluster stacks.
+    """
     sockets = set()
     for pid in stacks:
         for descriptor in Path(f"/proc/{pid}/fd").glob("*"):

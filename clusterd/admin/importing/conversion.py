@@ -1,7 +1,9 @@
-"""Converts a configuration of corosync 3.1 to one with which clusterd behaves the same, or as similarly as possible.
+"""Converts a corosync 3.1 configuration so that clusterd behaves as much like corosync as possible.
 
-Source: corosync.conf(5). The result depends only on the text and the nodes' host names, so all nodes get the same
-result. Converting it again changes nothing. Keys that only corosync uses are kept, so that the import can be undone.
+The result depends only on the configuration text and the nodes' host names, so it is the same on all nodes. Converting
+the result again changes nothing. Keys that only corosync uses are kept, so that the import can be undone.
+
+Source: corosync.conf(5).
 """
 
 from __future__ import annotations
@@ -47,7 +49,10 @@ FindHostName = Callable[[NodeId, str], str | None]
 
 
 def convert(edits: LineEdits, find_host_name: FindHostName) -> list[Problem]:
-    """Convert the configuration in `edits`. Return the unconvertible parts that `load_config` would not detect."""
+    """Convert the corosync configuration in `edits` for use by clusterd.
+
+    Return the remaining problems, excluding those that `load_config` will detect anyway.
+    """
     totem, nodes = edits.root.merged("totem"), edits.root.merged("nodelist").named("node")
     problems = _remove_ignored(edits, edits.root, Root)
     _convert_totem(edits, totem)
@@ -104,7 +109,7 @@ def _convert_value(edits: LineEdits, section: Section, key: Key, model: type[Sec
 
 
 def _load(model: type[SectionModel], values: Mapping[str, str]) -> SectionModel | None:
-    """Return a section with these values, or None if one is invalid."""
+    """Parse the values as a configuration section of type `model`. Return None if any value is invalid."""
     try:
         return model.model_validate(values)
     except ValidationError:
@@ -130,7 +135,7 @@ def _convert_totem(edits: LineEdits, totem: Section) -> None:
 
 
 def _convert_interfaces(edits: LineEdits, totem: Section) -> list[Section]:
-    """Leave one section for each link, with only the keys for unicast UDP. Return these sections."""
+    """Merge the `interface` sections into one per link, keeping only the unicast UDP keys. Return the sections."""
     links: dict[str, Section] = {}
     for section in reversed(totem.named("interface")):
         for name in ("bindnetaddr", "mcastaddr", "broadcast", "ttl"):
@@ -148,7 +153,7 @@ def _convert_interfaces(edits: LineEdits, totem: Section) -> list[Section]:
 
 
 def _convert_timing(edits: LineEdits, totem: Section, interfaces: list[Section], nodes: int) -> None:
-    """Resolve conflicts between the timing settings in the file and clusterd's defaults for those that are not set."""
+    """Adjust timing settings that conflict with each other, or with clusterd's defaults for unset keys."""
 
     def find_conflicts(**more: str) -> list[Section]:
         given, problems = _load(Totem, edits.values(totem) | more), list[Problem]()
@@ -174,7 +179,11 @@ def _convert_timing(edits: LineEdits, totem: Section, interfaces: list[Section],
 
 
 def _convert_nodes(edits: LineEdits, nodes: list[Section], find_host_name: FindHostName) -> None:
-    """Give each node an id and the name that Pacemaker uses: its address if that is a name, otherwise its host name."""
+    """Make sure that each node has an id and a name.
+
+    As in Pacemaker, a node without a name is named after its configured address. If that is an IP address, the node's
+    host name is used instead.
+    """
     given = [edits.values(node).get("nodeid", "0") for node in nodes]
     free = (number for number in itertools.count(1) if str(number) not in given)
     for node, text in zip(nodes, given, strict=True):

@@ -67,13 +67,15 @@ def prepare(
     reporter: Report,
     can_ask: bool = False,
 ) -> tuple[HostChangeover, Channel] | None:
-    """Check all requirements of the changeover on this host, without changing anything.
+    """Check that this host meets all requirements of the changeover, without changing anything.
 
     Return the changeover and the channel to the other nodes, or None if a problem prevents creating them. All problems
-    are added to `findings`. Raises Conflict if there is no cluster to switch, and UsageError.
+    are added to `findings`.
 
-    without: names of nodes that are switched off.
-    can_ask: True if an operator can compare a fingerprint. A missing cluster key is then left for `agree_on_key`.
+    without: the names of nodes that are switched off.
+    can_ask: True if an operator is present to compare a fingerprint. A missing cluster key is then not a problem,
+             because `agree_on_key` creates one later.
+    Raises Conflict if there is no cluster to switch. Raises UsageError if `without` names this node or an unknown one.
     """
     present, last = _read_state(paths, target)
     cleared = last is not None and last.target == target and last.cleared
@@ -117,7 +119,10 @@ def prepare(
 
 
 def _read_state(paths: NodePaths, target: Stack) -> tuple[ClusterConfig | None, progress.Progress | None]:
-    """Return clusterd's configuration and the last changeover. Raises Conflict if this host cannot change its stack."""
+    """Return clusterd's configuration and the stored progress of the last changeover. Either may be None.
+
+    Raises Conflict if this host cannot switch to the target stack.
+    """
     last, present = progress.read(paths), create.cluster_config(paths)
     if present is not None and (last is None or (last.finished and last.target == COROSYNC)):
         text = f"this host is in the cluster {present.cluster_name}, but was not imported"
@@ -140,9 +145,10 @@ def _find_absent(config: ClusterConfig, without: Collection[str]) -> set[NodeId]
 
 
 def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, seconds: float) -> list[str]:
-    """Do a dry run: compare this node with the nodes that are also running the command. Return the names of the rest.
+    """Compare this node with the others in a dry run. Return the names of the nodes that did not take part.
 
-    A dry run reports no stage as completed, so it cannot make another node start. Problems are added to `findings`.
+    A dry run never reports a stage as completed, so it cannot cause another node to begin the changeover. Problems are
+    added to `findings`.
 
     seconds: how long to wait for the other nodes. Ctrl-C ends the wait.
     """
@@ -197,7 +203,7 @@ def agree_on_key(
 
 
 def _refuse_new_key(changeover: HostChangeover, node: NodeId) -> Conflict:
-    """Return the error for a node that has a key, which this host lacks."""
+    """Return the error to raise if another node has a cluster key but this host does not."""
     address = next(iter(changeover.config.transport.nodes[node].addresses.values()))
     copy = old_config.describe_copy(old_config.AUTHKEY, f"[{address}]" if ":" in address else address)
     text = f"{changeover.config.name_of(node)} has {old_config.AUTHKEY}, but this host does not"

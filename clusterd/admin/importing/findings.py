@@ -18,7 +18,7 @@ MAX_PROBLEMS = 100
 
 
 class FileProblem(Problem):
-    """A problem that may concern a line of a file. Lines are those of the file as it is before the change."""
+    """A problem, with an optional file name and line number. The line number refers to the file before conversion."""
 
     file: str | None
     line: int | None
@@ -33,7 +33,7 @@ class Conversion(TypedDict):
 
 
 def describe(one: FileProblem, with_fix: bool = True) -> str:
-    """Return a problem as `file:line: text (fix)`, without the parts that it lacks."""
+    """Format a problem as `file:line: text (fix)`, omitting any missing parts."""
     text = f"{one['file']}:{one['line']}: {one['text']}" if one["file"] else one["text"]
     return f"{text} ({one['fix']})" if with_fix and one["fix"] else text
 
@@ -54,7 +54,7 @@ class Findings:
     _unlisted: int = 0
 
     def refuse(self, error: ClientError, file: str | None = None, line: int | None = None) -> None:
-        """Add a problem."""
+        """Record an error as a problem that prevents the changeover."""
         if not self.problems:
             self._kind = type(error)
         found = health.error("import", None, error.message, error.hint, code=OTHER_PROBLEM)
@@ -78,7 +78,10 @@ class Findings:
             self.refuse(Failed(f"{error.filename}: {error.strerror}" if error.filename else str(error)))
 
     def raise_problems(self, host: str) -> None:
-        """Raise a ClientError with all problems, if there are any. host: the name of this host."""
+        """Raise one ClientError that lists all recorded problems, if there are any.
+
+        host: this host's name, for the error message.
+        """
         if not self.problems:
             return
         count = len(self.problems) + self._unlisted

@@ -51,7 +51,7 @@ def check_programs(findings: Findings) -> None:
 
 
 def check_own_units(findings: Findings) -> None:
-    """Check that systemd, if it runs, can start clusterd, now and at boot."""
+    """Check that systemd can start clusterd, both now and at boot. Do nothing on a host without systemd."""
     if not service.has_systemd():
         return
     state = service.systemctl("is-enabled", "clusterd.service").stdout.strip()
@@ -66,7 +66,10 @@ def check_own_units(findings: Findings) -> None:
 
 
 def try_directory(findings: Findings, directory: Path, needed: int = _SMALL_FILES) -> bool:
-    """Write a file in a directory, and return True if that works and `needed` bytes are free."""
+    """Return True if a directory has `needed` bytes of free space and a test file can be written there.
+
+    Any problem is added to `findings`.
+    """
     with findings.attempt(), scratch_directory(directory) as scratch:
         if (free := shutil.disk_usage(scratch).free) < needed:
             text = f"{scratch.parent} has {free >> 20} MiB of free space, but {needed >> 20} MiB are needed"

@@ -34,12 +34,12 @@ _MANAGERS = {one.unit: one for one in (PACEMAKER, LOCAL_MANAGER, CLUSTER_MANAGER
 
 
 class HostChangeover(Changeover):
-    """Switches this host between corosync and clusterd. Subclasses add the steps for one direction.
+    """Switches this host between corosync and clusterd. Each subclass adds the steps for one direction.
 
-    config:  the cluster's configuration. Its addresses are the same in both stacks.
+    config:  the cluster's configuration. The addresses are the same in both stacks.
     own:     this host's IP address on each link.
-    without: nodes that are switched off and do not take part.
-    report:  receives each completed step.
+    without: the nodes that are switched off and do not take part.
+    report:  called for each completed step.
     """
 
     def __init__(
@@ -94,7 +94,7 @@ class HostChangeover(Changeover):
 
     @property
     def is_late(self) -> bool:
-        """True if other nodes already serve the cluster's files on the new stack, so this host's copy is stale."""
+        """True if another node already serves the cluster's files on the new stack, so this host's are stale."""
         return any(report.facts["serves"] for report in self.lockstep.reports.values())
 
     @abstractmethod
@@ -105,7 +105,10 @@ class HostChangeover(Changeover):
         return self._last is not None and self._last.target == self.target and self._last.cleared
 
     def read_old_config(self) -> bytes:
-        """Return corosync.conf as it will be after `stop_clusterd`. Until then, clusterd-compat overwrites it."""
+        """Return the corosync configuration that will be on disk after `stop_clusterd` has run.
+
+        While clusterd is running, corosync's file cannot simply be read, because clusterd-compat overwrites it.
+        """
         current = create.cluster_config(self.paths)
         if current is None:
             return old_config.CONFIG.read_bytes()
@@ -119,7 +122,10 @@ class HostChangeover(Changeover):
         self.lockstep.add_facts(version=__version__, config=digest, begun=self.interrupted or self.is_cleared())
 
     def commit_facts(self) -> None:
-        """Store the values that `describe` generated, before other nodes rely on them. A dry run skips this."""
+        """Save the values that `describe` generated, such as this node's key, before other nodes rely on them.
+
+        A dry run skips this step.
+        """
 
     def check(self, findings: Findings) -> None:
         """Run the checks that depend on the cluster's configuration, and add the results to `findings`."""
@@ -167,12 +173,12 @@ class HostChangeover(Changeover):
         """Compare this node with the other nodes' reports, and add the differences to `findings`."""
 
     def find_other_configs(self) -> str:
-        """Return the names of the nodes whose corosync configuration differs from this host's, or ""."""
+        """Return the comma-separated names of the nodes whose corosync configuration differs from this host's."""
         own, reports = self.lockstep.facts["config"], sorted(self.lockstep.reports.items())
         return ", ".join(self.config.name_of(node) for node, one in reports if one.facts.get("config", own) != own)
 
     def compare(self) -> None:
-        """Compare the reports, and determine whether Pacemaker was in maintenance mode before any node started."""
+        """Compare the nodes' reports, and determine whether Pacemaker was in maintenance mode before the changeover."""
         findings = Findings()
         self.find_differences(findings)
         findings.raise_problems(socket.gethostname())
@@ -214,9 +220,10 @@ class HostChangeover(Changeover):
         self._held.close()
 
     def stop_clusterd(self) -> None:
-        """Stop clusterd, and write its configuration back for corosync and, if newer, its files for pmxcfs.
+        """Stop clusterd, and convert its configuration back for corosync.
 
-        clusterd's configuration is deleted last, so this step can be interrupted at any point and repeated.
+        If clusterd's files are newer than those of pmxcfs, they are written to the pmxcfs database. clusterd's
+        configuration is deleted last, so this step can be interrupted at any point and repeated.
         """
         paths = self.paths
         was_running = service.running_pid(paths) is not None

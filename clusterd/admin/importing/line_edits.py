@@ -7,9 +7,10 @@ from clusterd.config.parser import Key, Problem, Section, split_value
 
 
 class LineEdits:
-    """A configuration text and its edits. Unlike in a ConfigDraft, edits do not invalidate or renumber `root`.
+    """A configuration text and the edits made to it.
 
-    notes: a sentence about each edit.
+    root:  the parsed original text. Unlike a ConfigDraft's root, it stays valid after edits and keeps its line numbers.
+    notes: one sentence describing each edit.
     """
 
     def __init__(self, text: bytes, file: str) -> None:
@@ -20,7 +21,7 @@ class LineEdits:
         self._added: dict[int, dict[str, str]] = {}  # first line of a section -> its new keys
 
     def values(self, section: Section) -> dict[str, str]:
-        """Return the keys that a section has now, with their values."""
+        """Return a section's keys and values, including the edits made so far."""
         return {key.name: key.value for key in self.keys(section)} | self._added.get(section.line, {})
 
     def keys(self, section: Section) -> list[Key]:
@@ -55,12 +56,12 @@ class LineEdits:
         self.note(part.line, f"remove {what}{part.name}, because {reason}")
 
     def split_before(self, section: Section, key: Key, reason: str) -> None:
-        """End a top-level section before one of its keys, and continue it in a new one."""
+        """Split a top-level section into two sections of the same name. The second one starts at `key`."""
         self._lines[key.line] = b"}\n%s {\n%s" % (section.name.encode(), self._lines[key.line])
         self.note(key.line, f"move {key.name} to a new section {section.name}, because {reason}")
 
     def render(self) -> tuple[bytes, list[int]]:
-        """Return the new text, and for each of its lines the original line that it comes from."""
+        """Return the edited text, and the original line number of each of its lines."""
         rows: list[tuple[int, bytes]] = []
         for number, line in self._lines.items():
             rows += [(number, part) for part in line.split(b"\n")]

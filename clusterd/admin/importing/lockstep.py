@@ -58,12 +58,12 @@ class Stage(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The progress of a node.
+    """A progress report that one node sends to the others during a changeover.
 
-    run:    identifies the process that sent it.
-    number: increases with each report of a run.
-    target: the stack that the cluster will use.
-    facts:  data for the other nodes, such as this node's public key.
+    run:    identifies the process that sent the report.
+    number: a sequence number that increases with each report from that process.
+    target: the stack that the cluster is switching to.
+    facts:  data that the other nodes need, such as the sender's public key.
     """
 
     run: str
@@ -147,7 +147,7 @@ class Lockstep:
             self.reports = {**self.reports, sender: report}
 
     def add_facts(self, **facts: Any) -> None:
-        """Add data for the other nodes to the reports."""
+        """Add data to the progress reports that this node sends to the others."""
         self.facts = {**self.facts, **facts}
 
     def behind(self, stage: Stage) -> list[NodeId]:

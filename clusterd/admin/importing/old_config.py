@@ -55,9 +55,10 @@ def convert(text: bytes, identities: Mapping[NodeId, str], names: Mapping[NodeId
 
 
 def try_conversion(text: bytes, names: Mapping[NodeId, str], findings: Findings) -> ClusterConfig | None:
-    """Return the configuration as this host's daemon will load it, but with placeholder public keys.
+    """Convert corosync's configuration as a trial, and load the result as this host's daemon would.
 
-    Add all conversions, warnings and problems to `findings`. Return None if there is a problem.
+    Return the loaded configuration, with placeholders for the public keys, or None if there is a problem. All
+    conversions, warnings and problems are added to `findings`.
 
     names: the host names of the other nodes, where known.
     """
@@ -100,7 +101,10 @@ def _refuse(findings: Findings, problems: list[Problem]) -> None:
 
 
 def _warn_about_token(edits: LineEdits, config: ClusterConfig, findings: Findings) -> None:
-    """Warn if clusterd's token timeout will be shorter than corosync's. Pacemaker sets a missing `token` itself."""
+    """Warn if clusterd's token timeout will be shorter than corosync's.
+
+    There is no warning if `token` is unset and Pacemaker is running, because clusterd then uses a longer timeout.
+    """
     values, others = edits.values(edits.root.merged("totem")), max(len(config.votes) - 2, 0)
     token, after = int(values.get("token", 0)), round(config.transport.totem.token * 1000)
     before = (token or conversion.TOKEN_MS) + others * int(values.get("token_coefficient", _COEFFICIENT_MS))
@@ -111,7 +115,7 @@ def _warn_about_token(edits: LineEdits, config: ClusterConfig, findings: Finding
 
 
 def find_line(text: bytes, value: str) -> int | None:
-    """Return the line of the first address with this value, or None."""
+    """Return the number of the first configuration line that sets an address to `value`, or None."""
     keys = (key for _, key in parse(text, []).walk() if key.name.endswith("_addr") or key.name == "host")
     return next((key.line for key in keys if key.value == value), None)
 
@@ -161,8 +165,10 @@ def is_package_default() -> bool:
 def convert_back(current: bytes, original: bytes) -> bytes:
     """Return the configuration for corosync, including the changes made since the import.
 
+    The result is based on `original`. If the nodes, links or quorum device have changed, it is based on `current`.
+
     current:  clusterd's configuration.
-    original: the file before the import. The result is based on it unless nodes, links or the quorum device changed.
+    original: corosync's configuration before the import.
     """
     current = _without_lines(current, _find_new_rights(current, original))
     version = max(version_of(current), version_of(original)) + 1
@@ -194,9 +200,10 @@ def convert_back(current: bytes, original: bytes) -> bytes:
 
 
 def list_new_commands(current: bytes, original: bytes) -> list[str]:
-    """Return the keys of the heuristics whose commands are new since the import.
+    """Return the configuration keys of the heuristics commands that were added or changed since the import.
 
-    They must not be passed to corosync, which runs them as root: non-root users can change clusterd's configuration.
+    These commands must not be passed to corosync. It would run them as root, although a non-root user may have set
+    them.
     """
     return _list_new_keys(current, original, lambda name: "exec_" in name)
 
@@ -215,7 +222,10 @@ def list_new_rights(current: bytes, original: bytes) -> list[str]:
 
 
 def _find_new_rights(current: bytes, original: bytes) -> dict[int, str]:
-    """Return line -> path for `list_new_rights`. Like corosync, treat a dot in a name as the start of a section."""
+    """Return line number -> dotted name, for the new keys that could grant rights (see `list_new_rights`).
+
+    As in corosync, a dot in a name separates a section from its key.
+    """
     old = {(section, key.name, key.value) for section, key in parse(original, []).walk()}
     found = {}
     for section, key in parse(current, []).walk():
@@ -234,7 +244,7 @@ def _list_new_keys(current: bytes, original: bytes, is_wanted: Callable[[str], b
 
 
 def _without_keys(text: bytes, names: Collection[str]) -> bytes:
-    """Return the text without the keys of these names, in whichever section they are."""
+    """Return the configuration text with these keys removed from all sections."""
     return _without_lines(text, {key.line for _, key in parse(text, []).walk() if key.name in names})
 
 
@@ -258,7 +268,10 @@ def _find_changes(current: bytes, original: bytes) -> dict[str, str | None] | No
 
 
 def try_with_corosync(text: bytes) -> None:
-    """Let corosync check a configuration. Raises Conflict with its reason, and Failed if it is not installed."""
+    """Have corosync validate a configuration.
+
+    Raises Conflict with corosync's reason if it rejects the configuration. Raises Failed if corosync is not installed.
+    """
     draft = ConfigDraft(_without_keys(text, ("logfile", "to_logfile")))  # the check must not write
     amend.set_key(draft, "logging.to_stderr", "yes")
     with tempfile.NamedTemporaryFile(prefix="corosync.conf.") as file:
@@ -304,9 +317,9 @@ def list_corosync_ids(text: bytes) -> list[int]:
 
 
 def read_members(config: ClusterConfig) -> tuple[bool, set[NodeId]]:
-    """Return whether corosync is quorate, and its members. The set is empty if corosync does not reply.
+    """Return whether corosync is quorate, and the ids of its members. There are no members if corosync does not reply.
 
-    config: clusterd's configuration, whose node ids are used in the result.
+    config: clusterd's configuration. The result uses its node ids, which may differ from corosync's.
     """
     text = CONFIG.read_bytes()
     output = programs.read_output("corosync-cmapctl", "runtime.members.")

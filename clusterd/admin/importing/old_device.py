@@ -99,7 +99,10 @@ def _try_heuristics(paths: NodePaths, device: DeviceOptions, findings: Findings)
 
 
 def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], None]) -> str | None:
-    """Store corosync-qdevice's credentials in the tree and wait for the arbiter's vote. Return a warning on failure."""
+    """Store corosync-qdevice's credentials in the tree, and wait for the arbiter's vote.
+
+    Return a warning if this fails, otherwise None.
+    """
     assert config.device is not None
     warning = f"the arbiter {config.device.host} does not vote for this node, so the cluster tolerates fewer failures"
     try:
@@ -121,9 +124,11 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
 
 
 def check_way_back(client: Client, config: ClusterConfig, text: bytes) -> None:
-    """Raise Conflict if corosync-qdevice could not use the arbiter after an undo, such as for lack of a certificate.
+    """Raise Conflict if corosync-qdevice would be unable to use the arbiter after the import is undone.
 
-    text: the configuration for corosync.
+    For example, corosync-qdevice may lack a certificate.
+
+    text: the configuration that corosync would use.
     """
     try:
         present, _ = arbiter_key.read_credentials(client)
@@ -143,7 +148,10 @@ def check_way_back(client: Client, config: ClusterConfig, text: bytes) -> None:
 
 
 def start_again() -> None:
-    """Start corosync-qdevice if it is installed. corosync must be running. `confirm_vote` reports a failure."""
+    """Start corosync-qdevice if it is installed. corosync must be running.
+
+    A failure is ignored here, because `confirm_vote` reports it later.
+    """
     if programs.is_installed(QDEVICE):
         Path("/run", QDEVICE.unit).mkdir(mode=0o770, exist_ok=True)  # without systemd, nothing else creates it
         try:

@@ -58,7 +58,7 @@ def end_maintenance() -> None:
 
 
 def is_complete(nodes: int) -> bool:
-    """Return True if this many nodes are online and Pacemaker knows the state of all resources on them.
+    """Return True if at least `nodes` nodes are online and Pacemaker has determined the state of all their resources.
 
     Until then, Pacemaker could start a resource that is still running on another node.
     """

@@ -1,9 +1,11 @@
 """Reads and writes the database in which pmxcfs stores the cluster's files.
 
-Its only table, `tree`, has a row for each file and directory. Row 0 is the root, and holds the version of the whole
-tree, which each change increases by one. An import carries this version over as the revision of clusterd's tree, and an
-undo carries it back. When pmxcfs starts, the node with the highest version provides the files for all nodes. A node
-with older files therefore does no harm.
+The database has one table, `tree`, with a row for each file and directory. Row 0 is the root. It holds the version of
+the whole tree, which increases by one with each change. On import, this version becomes the revision of clusterd's
+tree. When the import is undone, the revision becomes the version again.
+
+When pmxcfs starts, the node with the highest version provides the files for all nodes. A node with older files
+therefore does no harm.
 """
 
 from __future__ import annotations
@@ -76,7 +78,7 @@ class _Row(NamedTuple):
 
 
 class Version(NamedTuple):
-    """The version of a pmxcfs tree. pmxcfs uses the tree with the highest version; the lowest node id breaks a tie."""
+    """The version of a pmxcfs tree. pmxcfs uses the tree with the highest version, and on a tie the lowest node id."""
 
     version: int
     mtime: int
@@ -92,9 +94,9 @@ def read_version(path: Path) -> Version | None:
 
 
 def read_entries(path: Path, findings: Findings) -> list[Entry]:
-    """Return all files and directories. pmxcfs may be running. Raises Failed if the database cannot be read.
+    """Return all files and directories, even while pmxcfs is running. Raises Failed if the database is unreadable.
 
-    Each row that clusterd cannot store is omitted, and is a problem in `findings`.
+    Rows that clusterd cannot store are skipped, and added to `findings` as problems.
     """
     with _open(path) as database:
         database.text_factory = bytes  # a name need not be UTF-8
@@ -124,7 +126,7 @@ def read_entries(path: Path, findings: Findings) -> list[Entry]:
 
 
 def _find_path(rows: Mapping[int, _Row], inode: int) -> str | None:
-    """Return the path of a row, or None if one of its directories is missing, is a file, or contains itself."""
+    """Return the full path of a row, or None if a parent directory is missing, is a file, or is part of a cycle."""
     names: dict[int, bytes] = {}
     while inode:
         row = rows.get(inode)
@@ -135,7 +137,7 @@ def _find_path(rows: Mapping[int, _Row], inode: int) -> str | None:
 
 
 def _find_obstacle(path: str, row: _Row) -> str | None:
-    """Return why clusterd's tree cannot have this entry, or None if it can."""
+    """Return the reason why this entry cannot be stored in clusterd's tree, or None if it can."""
     if any("\udc80" <= character <= "\udcff" for character in path):
         return "has a name that is not UTF-8"
     if check_path(path, _LIMITS.depth) is not Code.OK or len(path.encode()) > PATH_BYTES:
@@ -150,7 +152,10 @@ def _find_obstacle(path: str, row: _Row) -> str | None:
 
 
 def check_fit(sizes: Mapping[str, int], findings: Findings) -> None:
-    """Add a problem for everything in clusterd's tree that pmxcfs cannot load. sizes: path -> bytes."""
+    """Add a problem to `findings` for everything in clusterd's tree that pmxcfs could not load.
+
+    sizes: the size of each entry in bytes, by path.
+    """
     for path, size in sorted(sizes.items()):
         if size > _MAX_FILE or path == _ROOT:
             reason = "is a name that pmxcfs reserves" if path == _ROOT else f"has more than pmxcfs's {_MAX_FILE} bytes"

@@ -50,7 +50,10 @@ QDEVICE = Program("corosync-qdevice", "corosync-qdevice", ("corosync-qdevice",))
 
 
 class CommandFailed(Failed):
-    """A command of the old stack that has ended with an error. output: what it has printed."""
+    """Raised when a command of the old cluster stack exits with an error.
+
+    output: the text that the command printed.
+    """
 
     def __init__(self, command: str, output: str) -> None:
         super().__init__(f"{command}: {output}")
@@ -58,7 +61,7 @@ class CommandFailed(Failed):
 
 
 def find_processes(name: str) -> list[int]:
-    """Return the ids of all processes with this name, without those in containers."""
+    """Return the ids of all processes with this name, excluding processes in containers."""
     here, found = _namespace("self"), []
     for entry in Path("/proc").iterdir():
         with contextlib.suppress(OSError):
@@ -77,7 +80,7 @@ def is_running(program: Program) -> bool:
 
 
 def is_installed(program: Program) -> bool:
-    """Return True if `start` will find the program and, with systemd, the unit of its package."""
+    """Return True if the program is on the PATH. On a host with systemd, its package's unit must exist too."""
     units = (Path(folder, "systemd/system", f"{program.unit}.service") for folder in _UNIT_FOLDERS)
     return shutil.which(program.command[0]) is not None and (not service.has_systemd() or any(map(Path.exists, units)))
 
@@ -130,7 +133,7 @@ def stop_sockets(paths: NodePaths) -> None:
 
 
 def forbid_start(*stopped: Program) -> None:
-    """Mask the units of these programs, so that systemd cannot start them at boot or as dependencies. Raises Failed."""
+    """Mask these programs' units, so that systemd starts them neither at boot nor as dependencies. Raises Failed."""
     if service.has_systemd():
         done = service.systemctl("mask", *(f"{program.unit}.service" for program in stopped))
         if done.returncode:

@@ -35,7 +35,10 @@ class Progress:
 
 
 def read(paths: NodePaths) -> Progress | None:
-    """Return the stored progress of the import, or None if none was ever begun. Raises Failed and OSError."""
+    """Return the stored progress of the last changeover, or None if no changeover was ever started.
+
+    Raises Failed if the progress file is damaged and has no usable copy. May also raise OSError.
+    """
     path = paths.state / NAME
     with paths.owner_rights():
         raw = spare_files.read_intact(path, spare_files.is_json)
@@ -48,7 +51,7 @@ def read(paths: NodePaths) -> Progress | None:
 
 
 def write(paths: NodePaths, progress: Progress) -> None:
-    """Store the record durably. Raises OSError."""
+    """Write the changeover's progress durably to disk. Raises OSError."""
     fields = asdict(progress)
     if progress.finished or not progress.unmanaged:  # version 0.3.0 refuses this field
         del fields["unmanaged"]
@@ -57,7 +60,7 @@ def write(paths: NodePaths, progress: Progress) -> None:
 
 
 def describe_incomplete(target: Stack) -> str:
-    """Return how to continue or reverse an interrupted change."""
+    """Return a message that explains how to continue or reverse an interrupted switch of the cluster stack."""
     back = COMMANDS["corosync" if target == "clusterd" else "clusterd"]
     text = f"to continue, run `{COMMANDS[target]}` on all nodes; to go back, run `{back}` on all nodes"
     return f"the change to {target} is incomplete: {text}"

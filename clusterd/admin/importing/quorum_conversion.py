@@ -16,7 +16,10 @@ _DISABLED = "corosync has disabled it too"
 
 
 def convert_quorum(edits: LineEdits, nodes: list[Section]) -> None:
-    """Rewrite the quorum options to those that corosync actually applies. Replace unsafe ones, and note the change."""
+    """Rewrite the quorum options to match what corosync actually applies.
+
+    Unsafe options are replaced, and each replacement is recorded as a note in `edits`.
+    """
     quorum = edits.root.merged("quorum")
     given = [edits.values(node).get("quorum_votes", "1") for node in nodes]
     if not nodes or not all(re.fullmatch("[0-9]{1,10}", text) for text in given):
@@ -65,7 +68,7 @@ def _convert_options(edits: LineEdits, quorum: Section, votes: list[int]) -> Non
 
 
 def _convert_device(edits: LineEdits, quorum: Section, votes: list[int]) -> int:
-    """Set the quorum device's votes to the number that the daemon would choose anyway, and return that number."""
+    """Set the quorum device's votes to the number that clusterd would choose by itself, and return that number."""
     device = quorum.merged("device")
     values, net = edits.values(device), edits.values(device.merged("net"))
     text = values.get("votes", str(len(votes) - 1))

@@ -139,7 +139,7 @@ class ToClusterd(HostChangeover):
         self.report(f"wrote {paths.config} and the keys")
 
     def provides_files(self) -> bool:
-        """Return True if this node has the newest files of pmxcfs. clusterd sends them to the other nodes."""
+        """Return True if this node has the newest pmxcfs files, which clusterd will then send to the other nodes."""
         if self.is_late:
             return False
         found = {node: Version(*tree) for node, tree in self._collect("tree").items()}
@@ -184,7 +184,7 @@ class ToClusterd(HostChangeover):
 
 
 def _read_files(config: bytes, findings: Findings) -> StateImage:
-    """Return the state of a store with the files of pmxcfs and the new configuration. Raises Failed."""
+    """Build the initial state of clusterd's store from pmxcfs's files and the new configuration. Raises Failed."""
     path, limits = pmxcfs_database.PATH, Limits()
     found, version = pmxcfs_database.read_entries(path, findings), pmxcfs_database.read_version(path)
     assert version is not None

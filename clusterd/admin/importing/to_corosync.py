@@ -23,7 +23,7 @@ _ROW = 512
 
 
 def check_host(paths: NodePaths, findings: Findings) -> None:
-    """Run the checks for undoing an import that do not depend on the configuration."""
+    """Check that this host can undo the import. Only checks that do not depend on the configuration are run here."""
     database = pmxcfs_database.PATH
     for program in (COROSYNC, PMXCFS) if database.exists() else (COROSYNC,):
         if not programs.is_installed(program):
@@ -42,7 +42,10 @@ def check_host(paths: NodePaths, findings: Findings) -> None:
 
 
 def _read_sizes(paths: NodePaths, findings: Findings) -> dict[str, int]:
-    """Return path -> bytes for all entries in clusterd's tree. Raises Failed if this node cannot provide them."""
+    """Return the size in bytes of each entry in clusterd's tree, by path.
+
+    Raises Failed if this node's store cannot be read.
+    """
     hint = "run clusterctl start, then follow clusterctl status"
     if service.running_pid(paths) is not None:
         with Client(paths.socket, name="clusterctl") as client:
@@ -125,7 +128,11 @@ class ToCorosync(HostChangeover):
             findings.warn(text, f"when it does, run corosync-quorumtool -e {votes} in another terminal")
 
     def find_differences(self, findings: Findings) -> None:
-        """Refuse differing configurations while clusterd can still synchronize them. After that, only warn."""
+        """Refuse to undo the import if the nodes' configurations differ.
+
+        If a node has already begun to switch, this is only a warning, because clusterd can no longer synchronize the
+        configurations.
+        """
         if not (others := self.find_other_configs()):
             return
         text = f"the configuration differs between this host and {others}"

@@ -1,4 +1,4 @@
-"""Moves this host's cluster from corosync and pmxcfs to clusterd, or back. It runs on all nodes at the same time."""
+"""Moves this host's cluster from corosync and pmxcfs to clusterd, or back. All nodes run this workflow at once."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ class Operator(Protocol):
         """Show lines that describe a configuration change, or what this node is waiting for."""
 
     def confirm(self, question: str, *, in_person: bool = False) -> None:
-        """Ask a question, and raise ClientError unless the answer is yes. in_person: ask even if `confirmed`."""
+        """Ask the operator a question, and raise ClientError unless the answer is yes.
+
+        in_person: ask even if the import was confirmed in advance (`confirmed`).
+        """
 
 
 class StackChange(Changes):
@@ -49,10 +52,10 @@ class StackChange(Changes):
 def change_stack(
     paths: NodePaths, target: Stack, without: Collection[str], operator: Operator, *, dry_run: bool, report: Report
 ) -> Outcome[StackChange]:
-    """Check this host, wait for the other nodes, and change the cluster stack together with them.
+    """Check this host, wait for the other nodes, and switch the cluster stack together with them.
 
-    without: names of nodes that are switched off.
-    Raises a ClientError with all `findings` if a check fails, and the errors of `drive.run`.
+    without: the names of nodes that are switched off.
+    If a check fails, raises a ClientError that lists all problems in `findings`. Errors from `drive.run` are passed on.
     """
     paths.check_permission()
     recorder, findings = Recorder(report), Findings()
@@ -121,7 +124,7 @@ def _agree_on_key(changeover: HostChangeover, channel: Channel, operator: Operat
 
 
 def describe_waiting(target: Stack, waiting: drive.Waiting) -> list[str]:
-    """Return lines on why this node has to wait, and what the administrator can do about it."""
+    """Return lines that explain why this node is waiting, and what the administrator can do about it."""
     if waiting.opposed:
         text = f"{', '.join(waiting.opposed)}: the command there works in the other direction"
         text += "; run the same one on all nodes"

@@ -1,8 +1,8 @@
-"""Runs a node's processes without systemd.
+"""Runs a node's processes without systemd. Nothing restarts them after a crash or reboot.
 
-Each process has its own session. The file `NAME.run` next to the local socket stores the process's id and its start
-time, because process ids are reused. The directory belongs to the daemon's user, so that user could replace the file.
-Nothing restarts these processes after a crash or reboot.
+Each process runs in its own session, and has a file `NAME.run` next to the local socket. The file stores the process id
+and, because ids are reused, the start time. The directory belongs to the daemon's user, who could replace the file to
+make root kill any process. The file is therefore trusted only if it belongs to root or to the process's own user.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ def service_environment() -> dict[str, str]:
 def start_process(
     paths: NodePaths, name: str, command: list[str], user_and_group: tuple[int, int], powers: bool = False
 ) -> subprocess.Popen[bytes]:
-    """Run a command as another user.
+    """Start a command as a detached process of another user.
 
-    user_and_group: the ids of that user and its group.
-    powers:         grant the capabilities that the daemon has in its systemd unit.
+    user_and_group: the uid and gid to run as.
+    powers:         if True, grant the process the same Linux capabilities as the daemon's systemd unit does.
     """
     if os.geteuid() == 0 and user_and_group[0] != 0:
         keep = shutil.which("setpriv")

@@ -61,7 +61,7 @@ class InstallTarget:
 
 
 def default_prefix(staging: str = "") -> Path:
-    """Return the prefix of `make install`, or /usr/local if pip installed the program."""
+    """Return the prefix that `make install` used, or /usr/local if the program was installed with pip."""
     home = Path(sys.prefix.removeprefix(staging))
     return home.parents[1] if home.parts[-2:] == ("lib", "clusterd") else Path("/usr/local")
 
@@ -73,13 +73,15 @@ def install(
     report: ReportStep,
     compat: bool = False,
 ) -> None:
-    """Install everything except the Python package itself.
+    """Install all parts of clusterd except the Python package itself.
 
-    pages:   function that writes the manual pages of some programs to a directory.
-    scripts: shell -> completion script.
-    compat:  also install the sockets of corosync and pmxcfs. An existing installation always keeps them.
-    Raises Denied without root privileges, and UsageError if other users cannot run the program. Also raises Failed and
-    OSError.
+    pages:   a function that writes the manual pages of the given programs to a directory.
+    scripts: the completion script for each shell.
+    compat:  also install the sockets that replace those of corosync and pmxcfs. If they are already installed, they
+             are kept regardless of this argument.
+    Raises Denied if not run as root.
+    Raises UsageError if other users cannot run the program.
+    May also raise Failed or OSError.
     """
     programs = (*PROGRAMS, replaced_units.PROGRAM) if compat or _has_compat(target) else PROGRAMS
     _check(target, report)
@@ -232,7 +234,7 @@ _COMPLETION = {
 
 
 def _texts(target: InstallTarget, scripts: dict[str, str]) -> Iterator[tuple[Path, str]]:
-    """Yield the installed path and the content of each systemd unit, completion script and file for monitoring."""
+    """Yield (installed path, content) for each systemd unit, completion script and monitoring file."""
     for unit in _units():
         yield Path("/etc/systemd/system", unit.name), unit.read_text().replace("@BINDIR@", str(target.programs))
     for shell, script in scripts.items():
@@ -242,7 +244,7 @@ def _texts(target: InstallTarget, scripts: dict[str, str]) -> Iterator[tuple[Pat
 
 
 def _units() -> list[Path]:
-    """Return the files of the systemd units that each node has."""
+    """Return the systemd unit files that are installed on every node."""
     return sorted(
         path
         for path in replaced_units.unit_folder().iterdir()

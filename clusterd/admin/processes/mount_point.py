@@ -1,8 +1,8 @@
 """Keeps programs from writing to the mount point while the cluster's files are not mounted there.
 
-Such a write would succeed, but its file would stay on the local disk and prevent the next mount. An immutable mount
-point prevents this, even while the host boots. If the file system or a container does not permit this flag, the
-directory stays writable.
+Such a write would succeed, but the file would end up on the local disk and block the next mount. The mount point is
+therefore made immutable, which also protects it while the host boots. If the file system or a container does not allow
+the immutable flag, the directory stays writable.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _GET_FLAGS, _SET_FLAGS, _IMMUTABLE = 0x80086601, 0x40086602, 0x10  # linux/fs.h
 def protect(directory: Path) -> None:
     """Create the mount point if it is missing, and make it immutable.
 
-    Do nothing if it contains files, because the user must be able to move them elsewhere.
+    Do nothing if the directory contains files, because the user must still be able to move them elsewhere.
     """
     if mounting.mounted_type(directory) is None and not has_own_files(directory):
         with contextlib.suppress(OSError):

@@ -38,10 +38,10 @@ def is_wanted() -> bool:
 
 
 def replace_units() -> list[str]:
-    """Stop the original units and write their replacements. Return the names of the units that have changed.
+    """Stop the systemd units of corosync and pmxcfs, and write clusterd's replacements for them.
 
-    If this host is not in a clusterd cluster, the units of programs that are already configured are left alone.
-    Raises OSError.
+    Return the names of the units that changed. If this host is not in a clusterd cluster, a unit is left alone if its
+    program is already configured. Raises OSError.
     """
     changed = []
     for name in UNITS:
@@ -77,9 +77,9 @@ def start_enabled() -> None:
 
 
 def restore_units() -> list[str]:
-    """Stop and remove the replacement units, so that the packages' units apply again. Return the removed names.
+    """Stop and remove clusterd's replacement units, so that the original corosync and pmxcfs units apply again.
 
-    The original units are not started, but remain enabled. Raises OSError.
+    Return the names of the removed units. The original units are not started, but remain enabled. Raises OSError.
     """
     removed = replaced_units()
     for name in removed:
@@ -102,7 +102,7 @@ def _is_ours(path: Path) -> bool:
 
 
 def _reload(changed: list[str]) -> None:
-    """Let systemd read its units again if some have changed."""
+    """Run `systemctl daemon-reload` if any units have changed."""
     if changed:
         _systemctl("daemon-reload")
 

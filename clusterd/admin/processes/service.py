@@ -55,7 +55,7 @@ def has_systemd() -> bool:
 def start(paths: NodePaths) -> Started:
     """Start all processes of the node that are not yet running, and wait until the daemon replies.
 
-    Raises Denied, and Failed with the daemon's output.
+    Raises Failed if the daemon does not start. The error includes the daemon's output. May also raise Denied.
     """
     if paths.is_default and os.geteuid() == 0:
         mount_point.protect(MOUNT)
@@ -91,9 +91,10 @@ def restart(paths: NodePaths) -> Started:
 
 
 def _run_companion_jobs(*command: str) -> None:
-    """Run systemctl for the services other than the daemon. Wait at most COMPANIONS_TIMEOUT longer for the mount.
+    """Run a systemctl command on all services except the daemon, then wait up to COMPANIONS_TIMEOUT for the mount.
 
-    The mount is not ready before the tree is readable, and that may need the operator's next command.
+    The wait is limited because the mount needs a readable tree. The tree may not become readable until the operator
+    runs another command.
     """
     mount, *others = (f"{unit}.service" for unit in UNITS[1:])
     systemctl(*command, "--no-block", mount)
@@ -136,10 +137,10 @@ def _start_companions(paths: NodePaths) -> None:
 
 
 def wait_for_companions(paths: NodePaths) -> None:
-    """Wait until the tree is mounted and hosts can join through this node, because the next command may need this.
+    """Wait until the tree is mounted and the web service accepts joining hosts. The user's next command may need both.
 
-    Only waits for processes that are running. If one of them fails, the cluster works without it, and its log contains
-    the reason.
+    Services that are not running are not waited for. If a service fails, the cluster works without it, and the
+    service's log contains the reason.
     """
     from clusterd.mount import mounting
 
@@ -159,8 +160,7 @@ def _accepts_browsers() -> bool:
 
 
 def _web_user(paths: NodePaths) -> tuple[int, int]:
-    """Return the user and group ids of the web service, or those of the daemon if the web service's user does not
-    exist."""
+    """Return the uid and gid for the web service. If its user does not exist, use the daemon's ids."""
     try:
         user = pwd.getpwnam(WEB_USER)
     except KeyError:
@@ -180,7 +180,10 @@ def stop(paths: NodePaths, for_good: bool = False) -> None:
 
 
 def stop_guests(paths: NodePaths) -> None:
-    """Shut down this host's virtual machines. Stop clusterd-guests first, because it would restart some of them."""
+    """Shut down this host's virtual machines.
+
+    clusterd-guests is stopped first, because it would otherwise restart some of them.
+    """
     if uses_systemd(paths) and _has_unit("clusterd-guests"):
         for unit in ("clusterd-guests", "clusterd-guest@*", "clusterd-guests-guard"):
             systemctl("stop", f"{unit}.service")
@@ -207,10 +210,10 @@ def _stop(paths: NodePaths, for_good: bool) -> None:
 
 
 def _stop_listener(paths: NodePaths) -> None:
-    """Stop a manually started daemon, if it runs as the daemon's user or as the user who created the socket.
+    """Stop a daemon that was started manually and is listening on the local socket.
 
     The process id comes from the socket's peer credentials, because the daemon's own reply could name any process.
-    Raises Failed if the process belongs to another user.
+    Raises Failed unless the process runs as the daemon's user or as the user who created the socket.
     """
     try:
         socket_file = os.open(paths.socket, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC)

@@ -8,11 +8,13 @@ from collections.abc import Callable
 
 
 def clean_up_if_killed(clean_up: Callable[[], object]) -> Callable[[], None]:
-    """Fork a process that calls `clean_up` if this one exits without calling the returned function.
+    """Fork a guardian process that calls `clean_up` if this process exits too early.
 
-    The new process, the guardian, is a copy of this one in its current state. It prints nothing, and keeps running
-    after the terminal or session ends. Locks that this process holds now are not released until both processes have
-    exited. Raises OSError.
+    Return a function that cancels the cleanup. Call it when the work is complete.
+
+    The guardian is a copy of this process at the time of the fork. It prints nothing, and keeps running after the
+    terminal or session ends. Locks that are held at the time of the fork stay held until both processes have exited.
+    Raises OSError if the guardian cannot be started.
     """
     reading, writing = os.pipe()
     if os.fork() == 0:

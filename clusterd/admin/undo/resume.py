@@ -14,9 +14,10 @@ _LOCK_TIMEOUT = 30.0
 
 
 def lock_host_files(paths: NodePaths) -> FileSwap:
-    """Lock this host's files for this process, and complete or roll back an interrupted join.
+    """Lock this host's files against other commands, and complete or roll back an interrupted join.
 
-    Raises Denied, Failed and OSError.
+    Raises Denied if the node's directories are not writable, and Failed if another command holds the lock.
+    File access can also raise OSError.
     """
     paths.make_directories()
     swap = FileSwap(paths)

@@ -1,4 +1,4 @@
-"""`certificate set`, `show` and `remove`: manage certificates from other authorities for the web service."""
+"""`certificate set`, `show` and `remove`: manage the web service's certificates from external authorities."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def remove(ui: Terminal, node: str | None, dry_run: bool) -> None:
 
 
 def _read_file(path: str) -> bytes:
-    """Return the content of a file. Raises UsageError."""
+    """Return the content of a certificate or key file. Raises UsageError if it is unreadable or too large."""
     from clusterd.host.own_certificate import MAX_BYTES
 
     try:

@@ -104,7 +104,7 @@ def enable_totp(ui: Terminal, name: str, dry_run: bool) -> None:
 
     The command shows a QR code for the app, and asks for the app's first code.
     Without a terminal, it reads the code from stdin. This ends all sessions of the
-    user. If `admin` has a second factor, joining with the password needs it too.
+    user. If `admin` has a second factor, joining by password also requires a code.
     """
     from clusterd.admin import accounts
 
@@ -120,8 +120,8 @@ def enable_totp(ui: Terminal, name: str, dry_run: bool) -> None:
 def reset_totp(ui: Terminal, name: str, dry_run: bool) -> None:
     """Remove a user's second factor.
 
-    This ends all sessions of the user. It needs quorum; the link from
-    `clusterctl web` logs in without.
+    This ends all sessions of the user, and requires quorum. To log in without
+    quorum, use the link from `clusterctl web`.
     """
     from clusterd.admin import accounts
 

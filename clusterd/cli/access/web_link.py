@@ -76,7 +76,7 @@ def _explain(page: OpenPage) -> str:
 
 
 def _port(ui: Terminal) -> int:
-    """Return the port of the node's web interface. In a lab, another program may use the usual one."""
+    """Return the port of the node's web interface. A lab node uses a different port if the default one is taken."""
     node = ui.node
     if not node:
         return proxmox.web_port()
@@ -87,7 +87,10 @@ def _port(ui: Terminal) -> int:
 
 
 def _needs_setup(ui: Terminal) -> bool:
-    """Return True if this host is not in a cluster. On a running standalone host, return True only for root."""
+    """Return True if this host is not in a cluster and should therefore get the setup page.
+
+    If the daemon is running in standalone mode, return True only if the caller is root.
+    """
     if ui.socket() != DEFAULT_SOCKET:
         return False
     try:

@@ -75,7 +75,7 @@ def set_up_here(
     corosync_files: tuple[str, ...] | None = None,
     dry_run: bool = False,
 ) -> None:
-    """Set up an arbiter, with questions and output on this terminal. pvecm uses this too."""
+    """Set up an arbiter, using this terminal for prompts and output. Shared by clusterctl and pvecm."""
     from clusterd.admin.arbiter import set_up_arbiter
 
     def read_token() -> str:

@@ -28,7 +28,10 @@ _ARBITERS = {"corosync": " (corosync-qnetd, which keeps no record of the newest 
 
 
 def render(answer: Status, device: QuorumDevice) -> RenderableType:
-    """Return the state of the arbiter, and a table of the nodes that it votes for. answer: the status of this node."""
+    """Return the state of the arbiter, and a table of the nodes that it votes for.
+
+    answer: this node's response to `status`.
+    """
     if device["state"] == "off" and device["casting"]:
         return Text("corosync-qdevice casts the votes, which count only for programs written for corosync")
     if device["state"] == "off":

@@ -61,7 +61,7 @@ def create_here(
     config: str | None = None,
     state: str | None = None,
 ) -> None:
-    """Create a cluster, with questions and output on this terminal. pvecm uses this too."""
+    """Create a cluster, using this terminal for prompts and output. Shared by clusterctl and pvecm."""
     from clusterd.admin import new_cluster
     from clusterd.state.node_paths import node_paths
 

@@ -78,7 +78,7 @@ def start(ui: Terminal) -> None:
     """Start this node's services.
 
     The services are clusterd, clusterd-mount (/etc/pve) and clusterd-web. With systemd, they also start at every boot,
-    and clusterd-firewall with them; without it, run this command after each boot.
+    together with clusterd-firewall. Without systemd, run this command after each boot.
     """
     from clusterd.admin import this_host
 
@@ -100,7 +100,7 @@ def stop(ui: Terminal) -> None:
 
 
 def checked_paths(ui: Terminal) -> NodePaths:
-    """Return the paths of this host's node. Raises Denied if the user may not manage it."""
+    """Return the file paths of the local node. Raises Denied if the user may not manage this host."""
     from clusterd.state.node_paths import node_paths
 
     paths = node_paths(None, None, ui.socket())

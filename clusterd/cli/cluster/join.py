@@ -73,7 +73,7 @@ def join_here(
     config: str | None = None,
     state: str | None = None,
 ) -> None:
-    """Join a cluster, with questions and output on this terminal. pvecm uses this too."""
+    """Join a cluster, using this terminal for prompts and output. Shared by clusterctl and pvecm."""
     from clusterd.admin import join_info, new_node
     from clusterd.state.node_paths import node_paths
 
@@ -144,6 +144,6 @@ class Questions:
 
 
 def wrap_fingerprint(fingerprint: str, indent: int) -> str:
-    """Break a SHA-256 fingerprint into two lines. indent: the number of spaces before the second line."""
+    """Break a SHA-256 fingerprint into two lines, and indent the second line by `indent` spaces."""
     pairs = fingerprint.split(":")
     return f"{':'.join(pairs[:16])}:\n{' ' * indent}{':'.join(pairs[16:])}"

@@ -10,9 +10,9 @@ from clusterd.client import UsageError
 
 
 def read_new_password(file: str | None, prompt: str, names: Collection[str]) -> str:
-    """Read a new password from a file or, if `file` is None, prompt until it is acceptable.
+    """Read a new password from a file or, if `file` is None, prompt until the password is strong enough.
 
-    names: publicly known names, such as the cluster's. They count as common words.
+    names: publicly known names, such as the cluster name. The strength check treats them as dictionary words.
     Return "" if the file or the input is empty. Raises UsageError if the password in the file is too weak.
     """
     from clusterd.auth.password import find_weakness

@@ -1,4 +1,4 @@
-"""`node restart`: restarts this node's services when the other nodes keep quorum without it."""
+"""`node restart`: restarts this node's services as soon as the other nodes can keep quorum without this node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`restore`: restores a backup into the running cluster, or on a host without one."""
+"""`restore`: restores a backup into the running cluster, or onto a host that is not in a cluster."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def restore(
 
 
 def _read(file: str, identity: str | None, passphrase_file: str | None) -> tuple[Backup, bool]:
-    """Read and decrypt the backup. Return it, and whether it was encrypted with a passphrase."""
+    """Read and decrypt a backup. Return the backup and a flag that is True if it was encrypted with a passphrase."""
     from clusterd.admin.backup import archive, origin
 
     def read_passphrase() -> str:

@@ -30,7 +30,7 @@ _CLEAR_LINE = "\r\x1b[2K"
 
 
 def confirmed_change(function: Callable[..., None]) -> Callable[..., None]:
-    """Add a paragraph on confirmation and rollback to a command's help."""
+    """Extend a command's help with a paragraph on how configuration changes are confirmed or rolled back."""
     function.__doc__ = f"{inspect.cleandoc(function.__doc__ or '')}\n\n{_CONFIRMED}"
     return function
 
@@ -90,7 +90,10 @@ class ChangeProgress:
 
 
 def _describe_trial(status: Status) -> str:
-    """Return one line with the time left and the missing confirmations, or "" if no change is unconfirmed."""
+    """Describe an unconfirmed configuration change in one line: the time left and the missing confirmations.
+
+    Return "" if no change is waiting for confirmation.
+    """
     if not (trial := status["cluster"].get("trial")):
         return ""
     left = max(0, round(trial["until"] - time.time()))

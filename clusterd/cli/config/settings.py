@@ -76,8 +76,8 @@ def set_(ui: Terminal, key: str, value: str | None, unset: bool, dry_run: bool) 
 def edit(ui: Terminal, dry_run: bool) -> None:
     """Change corosync.conf in your editor.
 
-    Uses $VISUAL or $EDITOR, and increments config_version for you. If the nodes refuse the text, you can edit it again.
-    It is kept in a private file until it has been applied.
+    Uses $VISUAL or $EDITOR, and increments config_version for you. If the nodes reject your text, you can edit it
+    again. A private copy is kept until the text is applied.
     """
     from clusterd.admin.reconfigure import replace_text
     from clusterd.cli import steps
@@ -114,8 +114,8 @@ def edit(ui: Terminal, dry_run: bool) -> None:
 def undo(ui: Terminal, dry_run: bool) -> None:
     """Roll back an unconfirmed configuration change.
 
-    Unconfirmed changes are also rolled back automatically after a minute, unless all members reconnect on every new
-    link and every link that was up before.
+    A change is confirmed when all members have reconnected on every new link and on every link that was up before.
+    If that takes more than a minute, the change is rolled back automatically.
     """
     with ui.client() as client:
         result = client.config_back(dry_run=dry_run)

@@ -1,6 +1,7 @@
-"""`fs edit`: opens one of the cluster's files in the user's editor, and writes it back unless others have changed it.
+"""`fs edit`: opens a replicated file in the user's editor, and writes it back unless someone else has changed it.
 
-The user's text is never lost: a private copy is kept until the text has been written, and errors show its path.
+The user's text is never lost. A private copy is kept until the text has been written, and error messages show the path
+of that copy.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ def _resolve_conflict(client: Client, copy: PrivateCopy, clash: Clash) -> None:
 
 
 def _prompt(question: str, answers: str) -> str:
-    """Ask until the answer is one of these letters. If the input ends, return the last letter."""
+    """Repeat a question until the user enters one of the letters in `answers`. At EOF, return the last of them."""
     while True:
         sys.stderr.write(f"{question}? ")
         sys.stderr.flush()

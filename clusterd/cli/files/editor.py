@@ -24,11 +24,12 @@ _YOURS = "yours"
 
 
 class PrivateCopy:
-    """A private copy of a file, removed at the end of its `with` block unless `kept` is true.
+    """A private copy of a file. It is removed at the end of the `with` block, unless `kept` is True.
 
-    If the copy is kept, the error that ends the block contains its path. All methods can raise Failed.
+    If the copy is kept and the block raises an error, the copy's path is added to that error. All methods can raise
+    Failed.
 
-    name: the file's name; editors choose their mode by its suffix.
+    name: the file name, whose extension lets editors detect the file type.
     """
 
     def __init__(self, name: str, data: bytes) -> None:
@@ -66,9 +67,10 @@ class PrivateCopy:
             raise Failed(f"cannot read the edited copy: {error}", "nothing was changed") from None
 
     def edit(self) -> None:
-        """Run the editor and wait for it. Raises Failed if it returns an error, which is how users cancel an edit.
+        """Run the editor and wait for it to exit.
 
-        If the editor crashed or was killed, changed text and the editor's recovery files are kept.
+        Raises Failed if the editor exits with an error, which is how users cancel an edit. If the editor crashed or was
+        killed, the changed text and the editor's recovery files are kept.
         """
         editor = _editor()
         try:
@@ -85,7 +87,7 @@ class PrivateCopy:
             raise Failed(f"{editor[0]}: {reason}", "nothing was changed")
 
     def merge(self, before: bytes, theirs: bytes, writer: str) -> None:
-        """Merge the changes from `before` to `theirs` into the copy, with conflict markers where both have changed."""
+        """Merge `theirs` into this copy (a three-way merge with `before` as the base), and mark any conflicts."""
         names = []
         try:
             for data in (self.read(), before, theirs):
@@ -124,7 +126,7 @@ class PrivateCopy:
 
 
 def interrupt_on_signals() -> None:
-    """Treat SIGTERM and SIGHUP like Ctrl-C, so that a private copy is still removed or reported."""
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that the editor's private copy is removed or its path is printed."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
             signal.signal(number, signal.default_int_handler)

@@ -200,7 +200,10 @@ def outcome(ui: Terminal, operation_id: str) -> None:
 
 
 def read_content(file: str | None, most: int = sys.maxsize) -> bytes:
-    """Read a local file, or standard input for None and `-`. Raises Failed on errors or more than `most` bytes."""
+    """Read a local file, or standard input if `file` is None or `-`.
+
+    Raises Failed if reading fails or the content is longer than `most` bytes.
+    """
     try:
         if file in (None, "-"):
             if sys.stdin is None:  # closed by the caller (`<&-`), which does not mean an empty file
@@ -224,7 +227,7 @@ def _read_at_most(source: BinaryIO, most: int) -> bytes:
 
 
 def print_data(ui: Terminal, found: Mapping[str, Any]) -> None:
-    """Print the raw bytes or, with --json, the text (in base64 if it is not UTF-8)."""
+    """Print `found["data"]` as raw bytes. With --json, print it as text, or as base64 if it is not valid UTF-8."""
     if not ui.json:
         ui.write(found["data"].decode(errors="backslashreplace") if sys.stdout.isatty() else found["data"])
         return

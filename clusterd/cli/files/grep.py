@@ -1,8 +1,8 @@
 """`fs grep`: prints matching lines of the cluster's files in the format of `grep -r`.
 
-Exit statuses are those of grep: 0 if a line matches, 1 if none does, 2 or higher on errors. Failures that other
-commands report as 1 are therefore reported as 2. Otherwise, a script that adds missing lines could mistake an error
-for "not found".
+The exit statuses are those of grep: 0 if a line matches, 1 if none does, and 2 or higher on errors. Where other
+commands fail with status 1, this command therefore exits with 2. Otherwise, a script that adds missing lines to a file
+could mistake an error for "not found".
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ def _as_json(match: Match) -> dict[str, Any]:
 
 
 def _format_lines(match: Match, pattern: re.Pattern[str], prefix: str, numbered: bool) -> str:
-    """Return the matching lines of one file, each after the prefix."""
+    """Format the matching lines of one file, starting each line with `prefix`."""
     if match.binary:
         return f"Binary file {printable(match.path)} matches\n"
     return "".join(

@@ -238,7 +238,7 @@ def _progress(ui: Terminal) -> waiting.Progress:
 
 
 def _print_log(ui: Terminal, error: ClientError) -> None:
-    """Print the last log lines of a node that failed to start. Uses stdout, because stderr gets only one line."""
+    """Print the last log lines of a node that failed to start. They go to stdout, to keep stderr to a single line."""
     lines = error.details.get("log")
     if lines and not ui.json:
         ui.print("\n".join(f"| {line}" for line in lines))

@@ -19,7 +19,10 @@ _WEB_SHOWN = 2
 
 
 def lab(answer: dict[str, Any], views: dict[int, Any]) -> RenderableType:
-    """Return a table of the lab's nodes, followed by its cut links. views: node id -> the node's Status, or None."""
+    """Return a table of the lab's nodes, followed by the links that have been cut.
+
+    views: maps each node id to that node's Status, or to None.
+    """
     table = new_table(
         ("Node", "left"),
         ("State", "left"),
@@ -57,7 +60,7 @@ def _lab_process(row: dict[str, Any]) -> tuple[Text, str]:
 
 
 def _format_exit(code: int) -> str:
-    """Return the signal's name for a status of 128 + signal, else `exit N`."""
+    """Format an exit status as `exit N`, or as a signal name if the status is 128 plus a signal number."""
     import signal
 
     try:

@@ -98,8 +98,9 @@ def _parse_code(text: str) -> str:
 
 
 def _connect(ui: Terminal) -> AbstractContextManager[Client | None]:
-    """Connect to the daemon that owns the ports. The context yields None if no daemon is running on this host.
+    """Connect to the local daemon, which owns the cluster's network ports.
 
+    Return a context manager that yields the client, or None if no daemon is running on this host.
     Raises NoDaemon if a daemon was selected with --socket or --node but does not answer.
     """
     try:

@@ -66,5 +66,5 @@ def _figures(row: ProbeRow) -> tuple[Text | str, ...]:
 
 
 def _both(there: str, back: str) -> str:
-    """Return the value if it is the same in both directions, else both values."""
+    """Format a path's measurements in both directions as `there/back`, or as one value if they are equal."""
     return there if there == back else f"{there.removesuffix(' %')}/{back}"

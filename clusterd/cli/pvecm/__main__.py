@@ -24,7 +24,10 @@ def run() -> NoReturn:
 
 
 def main(argv: list[str] | None = None, commands: Sequence[Command] = COMMANDS) -> int:
-    """Run one command line and return its exit status. commands: those of pvecm, or of a program like it."""
+    """Run one command line and return its exit status.
+
+    commands: the command table of pvecm, or of another program with the same syntax.
+    """
     return final_status(_run(sys.argv[1:] if argv is None else argv, commands), write_stderr)
 
 

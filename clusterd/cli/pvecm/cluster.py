@@ -50,10 +50,11 @@ def add(
 
 
 def delnode(node: str) -> int:
-    """Remove a node. Print the same output as Proxmox VE and, on stderr, what is left to do.
+    """Remove a node from the cluster.
 
-    Refuses to remove or kill an online node, because its vote may be needed for quorum. Guests do not prevent the
-    removal: their host may continue to run them outside the cluster.
+    Print the same output as Proxmox VE, and list the remaining manual steps on stderr. An online node is neither
+    removed nor killed, because its vote may be needed for quorum. Guests on the node do not prevent its removal: the
+    host may continue to run them outside the cluster.
     """
     from clusterd.admin import removal
     from clusterd.admin.node_lookup import find_node

@@ -1,4 +1,4 @@
-"""Runs pvecm's workflows with the questions, hints and exit statuses of clusterctl."""
+"""Runs workflows for pvecm, using the same prompts, hints and exit statuses as clusterctl."""
 
 from __future__ import annotations
 

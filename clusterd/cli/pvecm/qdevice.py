@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 def setup(address: str, force: bool | None = None, network: str | None = None) -> int:
     """Ask for a token from clusterd-qnetd, then set up the arbiter at this address.
 
-    force: replace a configured arbiter, and allow an odd number of nodes, with as many arbiter votes as in Proxmox VE.
+    force: replace an existing arbiter, and allow an odd number of nodes. With an odd number, the arbiter gets the same
+           number of votes as in Proxmox VE.
     """
     from clusterd.admin.quorum_device import Arbiter
     from clusterd.cli.cluster.arbiter import set_up_here

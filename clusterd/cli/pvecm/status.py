@@ -80,7 +80,7 @@ def api_version() -> int:
 
 
 def _members(now: Status, links: Links | None) -> list[render.Member]:
-    """Return the members with their names, or with their addresses on link 0 if `links` is given."""
+    """Return the rows of the membership table. If `links` is given, show each member's link 0 address, not its name."""
     listed = {node["id"]: node for node in now["nodes"]}
     # Host names in the nodelist are shown as the addresses that they resolve to.
     found = {path["peer"]: path["remote"] for path in reversed(links["links"])} if links is not None else {}
@@ -106,7 +106,7 @@ def _numeric(address: str) -> bool:
 
 
 def _read_file() -> str:
-    """Return the first block of the status, based on corosync.conf. Raises Failure if the file cannot be read."""
+    """Return the `Cluster information` block, based on corosync.conf. Raises Failure if that file cannot be read."""
     from clusterd.config.parser import Problem, parse
 
     try:

@@ -15,11 +15,12 @@ class Failure(Exception):  # noqa: N818  its text is printed on stderr
 
 
 class Parameter(NamedTuple):
-    """An argument or an option.
+    """An argument or an option of a pvecm command.
 
-    shown:    the kind of value, as shown in the help; "" for a flag. `--force` is true and `--force 0` is false.
-    convert:  raises ValueError with the reason if the text is invalid.
-    optional: the argument may be omitted. Options may always be omitted.
+    shown:    the type of the value, as shown in the help, or "" for a flag. A flag accepts an optional value:
+              `--force` is true and `--force 0` is false.
+    convert:  converts the text to a value. Raises ValueError with the reason if the text is invalid.
+    optional: True if the argument may be omitted. Options may always be omitted.
     """
 
     name: str
@@ -32,8 +33,8 @@ class Parameter(NamedTuple):
 class Command(NamedTuple):
     """A command of pvecm, or of another `program` with the same syntax.
 
-    run: `module:function` in `package`. The function receives all values by name, with None for omitted ones, and
-         returns the exit status.
+    run: the function that runs the command, as `module:function` relative to `package`. It receives all parameters by
+         name, with None for omitted ones, and returns the exit status.
     """
 
     name: str

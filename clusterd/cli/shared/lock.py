@@ -1,14 +1,16 @@
 """`lock run`, `list` and `release`: manage cluster-wide locks. `lock run` works like flock(1), but across all nodes.
 
 The lock is a lease that lasts as long as its connection to the daemon. The command inherits this connection, so the
-lock is held until the command has ended. If clusterctl is killed, the kernel sends SIGTERM to the command, because
-clusterctl could no longer stop it if the lock were lost.
+lock is held until the command has ended. If clusterctl is killed, nothing could stop the command when the lock is lost.
+The kernel therefore sends SIGTERM to the command when clusterctl dies.
 
-If the lock is lost, the command and all processes that it has started are stopped, because the next holder starts at
-once. Only `--on-loss warn` lets them continue. These processes do not get their own process group, because it would
-have to be the terminal's foreground group. In `lock run ... | less`, less could not read keys, and Ctrl-C would not
-reach a script that calls clusterctl. Instead, the terminal signals all processes directly, and clusterctl forwards only
-signals that the command has not received from the terminal.
+If the lock is lost, the next holder starts at once. The command and all its descendants are therefore stopped, unless
+`--on-loss warn` was given.
+
+The command does not get its own process group, because that group would have to become the terminal's foreground group.
+Then less could not read the keyboard in `lock run ... | less`, and Ctrl-C would not reach a script that calls
+clusterctl. Instead, the terminal signals all processes directly. clusterctl forwards only the signals that the command
+has not already received from the terminal.
 """
 
 from __future__ import annotations
@@ -165,12 +167,12 @@ def _in_foreground() -> bool:
 
 
 def _child_setup(parent: int, blocked: set[int | signal.Signals]) -> Callable[[], None]:
-    """Return the function that the child calls before it executes the command.
+    """Return the function that the child process calls before it executes the command.
 
-    The function makes the kernel send SIGTERM to the child if the parent dies. It also resends the terminal signals
-    that the parent received before the child existed.
+    The function makes the kernel send SIGTERM to the child if the parent dies. It also delivers to the child any
+    terminal signals that the parent received before the fork.
 
-    blocked: the signal mask of the command. During setup, terminal signals are also blocked.
+    blocked: the signal mask to set for the command. Until then, terminal signals are blocked as well.
     """
     libc = ctypes.CDLL(None, use_errno=True)
 

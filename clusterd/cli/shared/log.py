@@ -35,7 +35,7 @@ def _log_kinds(text: str) -> list[str]:
 
 
 def _past_time(text: str) -> float:
-    """Return a time in Unix seconds, given as date and time, as time of today, or as a duration before now."""
+    """Parse `2026-12-24 16:00`, `16:00` (today) or an age such as `30m` into a Unix time."""
     units = {"m": "minutes", "h": "hours", "d": "days"}
     try:
         if text[:-1].isdecimal() and text[-1] in units:

@@ -47,7 +47,10 @@ def signal_all(command: int, number: int) -> None:
 
 
 def terminate_all(command: int, timeout: float) -> None:
-    """Send SIGTERM to all processes, and SIGKILL to those left after `timeout` seconds. Return when none is left."""
+    """Terminate a command and all its descendants, and wait until they have exited.
+
+    Send SIGTERM first, and SIGKILL to the processes that remain after `timeout` seconds.
+    """
     signalled: set[int] = set()
     deadline = time.monotonic() + timeout
     while left := running(command):
@@ -60,10 +63,12 @@ def terminate_all(command: int, timeout: float) -> None:
 
 
 def running(command: int) -> list[int]:
-    """Return the ids of the command and all processes that it has started, or none if the command has been reaped.
+    """Return the process ids of the command and its descendants, or an empty list if the command has been reaped.
 
-    command: a child of this process.
-    Parents come first. Otherwise a shell could see its child die and continue before it receives the signal itself.
+    Parents are listed before their children. Otherwise, a shell could see its child die and run its next command
+    before being signalled itself.
+
+    command: the id of a child of this process.
     """
     processes = {int(name): one for name in os.listdir("/proc") if name.isdigit() and (one := _stat(name))}
     children: dict[int, list[int]] = {}

@@ -14,8 +14,8 @@ from clusterd.host.local_arbiter import SOCKET, NoArbiter, ask
 def status(ui: Terminal) -> None:
     """Show the clusters that use the arbiter on this host.
 
-    For each cluster: the nodes that have the arbiter's vote, since when, and what the arbiter is waiting for. The
-    arbiter is the service clusterd-qnetd. Exit 3 if it does not run on this host.
+    For each cluster, shows which nodes have the arbiter's vote and since when, and what the arbiter is waiting for.
+    Exits 3 if the arbiter (the service clusterd-qnetd) is not running on this host.
     """
     try:
         answer = ask(ui.socket_path or SOCKET, "status")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def status(ui: Terminal) -> None:
     """List connected programs, and why others are refused.
 
-    These programs use this node through clusterd-compat, such as Pacemaker.
+    This covers programs such as Pacemaker, which use this node through clusterd-compat.
     """
     with ui.client() as client:
         answer, node = client.programs(), client.status()

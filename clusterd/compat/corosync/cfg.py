@@ -38,7 +38,7 @@ _ENABLED, _CONNECTED = 1, 2
 
 
 class Cfg:
-    """The service `cfg`."""
+    """Implements corosync's `cfg` service: link status, configuration reloads and stopping nodes."""
 
     name = "cfg"
     max_message = MAX_MESSAGE
@@ -64,7 +64,10 @@ class Cfg:
         return CsError.OK
 
     def shutdown_timeout(self) -> float:
-        """Return the seconds that a shutdown waits for answers. Like corosync, ignore the key unless it is a u32."""
+        """Return how many seconds a shutdown waits for the programs' answers.
+
+        The value comes from the cmap key `cfg.shutdown_timeout`. As in corosync, the key is ignored unless it is a u32.
+        """
         cmap = self.programs.services.get("cmap")
         value = cmap.settings.keys.get("cfg.shutdown_timeout") if isinstance(cmap, Cmap) else None
         if value is None or value.kind is not Kind.UINT32:
@@ -78,7 +81,7 @@ class Cfg:
         return {link: address for (owner, link), (address, _) in sorted(resolve.items()) if owner == node}
 
     def links(self, node: NodeId) -> dict[LinkId, tuple[int, int]]:
-        """Return the state bits and the MTU of this node's paths to another one."""
+        """Return the state bits and the MTU of each link from this node to `node`."""
         return {
             row.link: ((row.state != "disabled") * _ENABLED | (row.state == "up") * _CONNECTED, row.mtu)
             for row in self.node.endpoint.links.path_rows()
@@ -98,7 +101,10 @@ class CfgSession(CorosyncSession):
         self._service.shutdown.remove(self.client)
 
     def _ring_status(self, message: bytes) -> bytes:
-        """Return each link's name and a character per node: n for this node, else the state bits (3 means up)."""
+        """Return the name and status string of each link.
+
+        The string has one character per node: `n` for this node, otherwise a digit with the state bits (3 means up).
+        """
         node = self._service.node
         names, states = [], []
         paths = {peer: self._service.links(peer) for peer in sorted(node.active_config.config.transport.nodes)}
@@ -115,7 +121,10 @@ class CfgSession(CorosyncSession):
         return response(1, CsError.NOT_SUPPORTED)
 
     def _kill_node(self, message: bytes) -> bytes:
-        """Stop a member's daemon. Fields: u32 node at offset 16, u16 length of the reason at 24, reason at 26."""
+        """Stop a member's daemon.
+
+        The request contains the node id (u32 at offset 16), the reason's length (u16 at 24) and its text (at 26).
+        """
         number, length = struct.unpack_from("=I4xH", message, 16)
         configuration = self._service.node.configuration
         if configuration is None or number not in configuration.members:
@@ -127,7 +136,7 @@ class CfgSession(CorosyncSession):
         return response(8, error)
 
     def _try_shutdown(self, message: bytes) -> bytes | Coroutine[Any, Any, bytes]:
-        """Handle a request to shut down this node. Fields: u32 flags at offset 16."""
+        """Handle a request to shut down this node. The request contains flags (u32 at offset 16)."""
         flags: int = struct.unpack_from("=I", message, 16)[0]
         found = self._service.shutdown.request(self.client, flags, self._service.shutdown_timeout())
         return response(9, found) if isinstance(found, CsError) else self._await_shutdown(found)
@@ -136,12 +145,12 @@ class CfgSession(CorosyncSession):
         return response(9, await outcome)
 
     def _reply_to_shutdown(self, message: bytes) -> bytes:
-        """Record a program's answer to a shutdown request. Fields: u32 answer at offset 16 (1 to agree)."""
+        """Record whether a program agrees to a shutdown. Its answer is a u32 at offset 16, where 1 means yes."""
         agrees = struct.unpack_from("=I", message, 16)[0] != 0
         return response(13, self._service.shutdown.answer(self.client, agrees))
 
     def _node_addresses(self, message: bytes) -> bytes:
-        """Return a node's IP addresses. Fields: u32 node at offset 16 (0 for this node)."""
+        """Return a node's IP addresses. The request contains the node id (u32 at offset 16), or 0 for this node."""
         node: int = struct.unpack_from("=I", message, 16)[0] or self._service.node.me
         addresses = [ipaddress.ip_address(text) for text in self._service.addresses(node).values()]
         if not addresses:
@@ -153,7 +162,10 @@ class CfgSession(CorosyncSession):
         return response(12, body=struct.pack("=I4x", self._service.node.me))
 
     async def _reload(self, message: bytes) -> bytes:
-        """Reload like `clusterctl config reload`. Fail if the copy of corosync.conf for corosync's tools was edited."""
+        """Reload the configuration, as `clusterctl config reload` does.
+
+        Fail if someone has edited /etc/corosync/corosync.conf, which is only a copy for corosync's tools.
+        """
         programs, config = self._service.programs, self._service.node.active_config.config
         if await asyncio.to_thread(config_copy.is_edited, config_copy.FILE, config.text, config.config_version):
             text = f"{config_copy.FILE} was edited, but has no effect: edit {CONFIG_FILE} instead"
@@ -174,7 +186,10 @@ class CfgSession(CorosyncSession):
         return response(15)
 
     def _node_status(self, message: bytes) -> bytes:
-        """Return the state of the links to a node. Fields: u32 node at offset 16, u32 response version at 24."""
+        """Return the state of the links to a node.
+
+        The request contains the node id (u32 at offset 16) and the desired version of the response (u32 at 24).
+        """
         number, version = struct.unpack_from("=I4xI", message, 16)
         node = self._service.node
         if number not in node.active_config.config.transport.nodes:

@@ -1,15 +1,16 @@
 """Serves libcpg: closed process groups for programs that were written for corosync.
 
-Programs of libcpg and clients of the local socket share their groups (transport/groups.py). A connection can be in one
-group at a time. Deliberate differences from corosync:
+Programs that use libcpg share their groups with clients of the local socket (transport/groups.py). A connection can be
+in one group at a time. Deliberate differences from corosync:
 
-- A multicast waits while the ring has no room or its members are synchronizing. The library reports CS_ERR_TRY_AGAIN
-  only when its buffer of 1 MiB is full. corosync loses such a multicast, or refuses it.
+- A multicast waits while the ring has no room or its members are synchronizing, whereas corosync loses or refuses it.
+  libcpg reports CS_ERR_TRY_AGAIN only when its 1 MiB buffer is full.
 - A connection that has left its group may join again, even before its leave is complete.
-- Zero-copy multicasts (cpg_zcb_*) are refused, as in newer versions of corosync. This process must not map files
-  that programs can truncate.
-- libcpg copies lists of members into arrays of MAX_MEMBERS entries without checking their length. Programs therefore
-  cannot join a group of that size. If a group grows larger anyway, its libcpg programs are disconnected.
+- Zero-copy multicasts (cpg_zcb_*) are refused, as in newer versions of corosync. They use shared files, and this
+  process must not map files that programs can truncate.
+- libcpg copies member lists into arrays of MAX_MEMBERS entries without checking their length. Programs therefore
+  cannot join a group that already has that many members. If a group grows larger anyway, its libcpg programs are
+  disconnected.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ class CpgSession:
         return True
 
     def close(self) -> None:
-        """See `Session.close`. The program leaves its group as if it had died."""
+        """Close the session (see `Session.close`). The program leaves its group as if it had died."""
         self.finished = True
         self.service.sessions.pop(self, None)
         self._iterations.clear()
@@ -129,7 +130,7 @@ class CpgSession:
         self._end_membership(Reason.PROCDOWN)
 
     def send_ring(self) -> None:
-        """Report the active ring."""
+        """Send the program an event with the id and members of the active ring."""
         ring = self.service.ring
         if ring is None or self.finished:
             return
@@ -203,10 +204,11 @@ class CpgSession:
         return self._send(self._membership, payload, False)
 
     def _multicast_fragment(self, message: bytes) -> CsError | None:
-        """Send a part of a large message, unless the program has received a membership change since the first part.
+        """Multicast one fragment of a large message.
 
-        Members that joined in between would not receive the whole message. The receiving library does not check whether
-        the parts fit into the announced size.
+        Fail if the program has been notified of a membership change since the first fragment, because new members would
+        get an incomplete message. Also check that the fragments add up to the announced size, because libcpg does not
+        check this on the receiving side.
         """
         fragment = wire.read_fragment(message)
         if self._membership is None or fragment is None:
@@ -237,7 +239,7 @@ class CpgSession:
         return None
 
     def _on_accepted(self, done: asyncio.Future[None]) -> None:
-        """Continue with the request whose message had to wait."""
+        """Resume a postponed multicast request, now that the ring has accepted or rejected its message."""
         self._waiting = None
         if done.cancelled():  # the program has disconnected
             return
@@ -287,9 +289,9 @@ class CpgSession:
 
 
 class Membership:
-    """A program's membership in a group, from its join until the ring has ordered its leave.
+    """A program's membership in a process group. It lasts from the join until the ring has delivered the leave.
 
-    receiving: senders of incomplete messages whose first fragment this program has received.
+    receiving: the senders whose fragmented messages this program has started to receive.
     """
 
     def __init__(self, session: CpgSession, group: bytes, pid: int, wants_ring: bool) -> None:

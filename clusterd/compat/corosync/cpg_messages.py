@@ -40,7 +40,7 @@ class Request(IntEnum):
 
 
 class Response(IntEnum):
-    """The ids of responses. BUFFER is newer corosync's response to all requests for zero copy."""
+    """The response ids. Newer versions of corosync answer all zero-copy requests with BUFFER."""
 
     JOIN = 0
     LEAVE = 1
@@ -107,7 +107,10 @@ SIZES: dict[int, int] = {
 
 
 class JoinRequest(NamedTuple):
-    """A request to join a group. length: the name length that the program sent, which may exceed `len(group)`."""
+    """A request to join a group.
+
+    length: the length of the group name according to the program. It may exceed `len(group)`.
+    """
 
     length: int
     group: bytes
@@ -135,7 +138,7 @@ def read_group(message: bytes) -> bytes:
 
 
 def read_iteration(message: bytes) -> tuple[bytes, int]:
-    """Return the group name and the iteration type. The name is garbage unless the type is ONE_GROUP."""
+    """Return an iteration request's group name and type. The name is meaningful only if the type is ONE_GROUP."""
     length, name, kind = _NAME_NUMBER.unpack_from(message)
     return name[:length], kind
 
@@ -195,7 +198,10 @@ _FRAGMENT_HEAD = struct.Struct("!IB")  # in the group message: size of the whole
 
 
 def change_event(change: GroupChange) -> bytes:
-    """Encode a membership change. The counts are ordered members, joined, left; the lists members, left, joined."""
+    """Encode the event for a group membership change.
+
+    The counts are in the order members, joined, left. The lists that follow are in the order members, left, joined.
+    """
     rows = [
         *(_MEMBER.pack(node, pid, 0) for node, pid in change.members),
         *(_MEMBER.pack(node, pid, reason) for (node, pid), reason in change.left),
@@ -215,14 +221,17 @@ def message_head(message: GroupMessage) -> bytes:
 
 
 def message_events(message: GroupMessage) -> list[bytes]:
-    """Return the events for a message that is larger than MAX_PAYLOAD: two fragments."""
+    """Split a message that is larger than MAX_PAYLOAD into two fragments, and return an event for each."""
     payload = bytes(message.payload)
     halves = (Part.FIRST, payload[:MAX_PAYLOAD]), (Part.LAST, payload[MAX_PAYLOAD:])
     return [fragment_event(message.group, message.sender, Fragment(len(payload), *half)) for half in halves]
 
 
 def ring_event(ring: RingId, members: Sequence[NodeId]) -> bytes:
-    """Encode the event for a new ring. The member list starts in the C structure's padding, so 4 spare bytes follow."""
+    """Encode the event for a new ring.
+
+    The member list overlaps the trailing padding of the C struct, so the event ends with 4 unused bytes.
+    """
     nodes = struct.pack(f"={len(members) + 1}I", *members, 0)
     return response(Event.RING, CsError.OK, _RING.pack(ring.rep, ring.seq) + struct.pack("=I", len(members)) + nodes)
 

@@ -1,11 +1,11 @@
 """Counts the vote of an external corosync-qdevice. The vote affects only programs written for corosync.
 
-Normally, clusterd itself connects to the arbiter, and refuses corosync-qdevice. If corosync.conf has a quorum device
-without `net.host`, corosync-qdevice can register here. It repeats its vote every few seconds.
+Normally, clusterd connects to the arbiter itself and refuses corosync-qdevice. However, if corosync.conf has a quorum
+device without `net.host`, corosync-qdevice can register here. It then repeats its vote every few seconds.
 
-A vote counts for one ring, and until `quorum.device.timeout` has passed. clusterd cannot know when the arbiter last
-answered corosync-qdevice, so the vote may still count after the arbiter has withdrawn it. The vote therefore neither
-extends a lease nor allows a write.
+A vote is valid for one ring and expires after `quorum.device.timeout`. clusterd cannot know when the arbiter last
+answered corosync-qdevice, so the vote may still count after the arbiter has withdrawn it. For that reason, the vote
+never extends the quorum lease and never makes the store writable.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ CHANGES_PER_SECOND, MAX_CHANGES = 5, 50
 
 
 class ExternalDevice:
-    """The quorum device that a program has registered.
+    """The quorum device that an external program, such as corosync-qdevice, has registered.
 
-    name: its name, or "" if none is registered.
+    name: the device's name, or "" if no device is registered.
     """
 
     def __init__(self, programs: CompatServices) -> None:
@@ -57,7 +57,10 @@ class ExternalDevice:
         return error
 
     def poll(self, name: str, cast: bool, ring: tuple[int, int]) -> CsError:
-        """Record the device's vote until it times out. ring: the representative and sequence number of its ring."""
+        """Record the quorum device's vote, which stays valid until it times out.
+
+        ring: the ring that the vote is for, as (representative, sequence number).
+        """
         if (error := self._check_name(name)) is not CsError.OK:
             return error
         configuration = self._node.configuration
@@ -66,7 +69,7 @@ class ExternalDevice:
         return self._report(name, cast=cast)
 
     def allow_master_wins(self, name: str, allow: bool) -> CsError:
-        """Refuse `master_wins`, with which the vote would outweigh a majority of the nodes."""
+        """Refuse to enable `master_wins`, because it would let the device's vote outweigh a majority of the nodes."""
         if (error := self._check_name(name)) is not CsError.OK:
             return error
         if allow:
@@ -74,7 +77,7 @@ class ExternalDevice:
         return CsError.ACCESS if allow else CsError.OK
 
     def _refusal(self) -> str:
-        """Return why no program may cast the device's votes, or ""."""
+        """Return the reason for refusing an external quorum device, or "" if such a device is allowed."""
         config = self._node.active_config.config
         if config.device is not None:
             return f"clusterd itself is connected to the arbiter {config.device.host}: disable corosync-qdevice"

@@ -1,9 +1,9 @@
-"""The service `quorum`: reports whether this node's partition has quorum.
+"""Implements corosync's `quorum` service, which reports whether this node's partition has quorum.
 
-A program uses one of two models of the library, which differ in their events. Model 0 has one event, with the verdict
-and the members. In model 1, an event with the new members precedes the verdict.
+The client library offers two interface versions, called models, which differ in their events. In model 0, a single
+event contains both the quorum state and the members. In model 1, a separate membership event comes first.
 
-As on corosync, the verdict that programs receive depends only on the votes (verdict_service.py).
+As on corosync, the quorum state that programs receive depends only on the votes (see verdict_service.py).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _HAS_PROVIDER = struct.pack("=I4x", 1)
 
 
 class Quorum(VerdictService):
-    """The service `quorum`."""
+    """Implements corosync's `quorum` service, which reports to programs whether this node has quorum."""
 
     name = "quorum"
     max_message = MAX_MESSAGE
@@ -47,7 +47,7 @@ class Quorum(VerdictService):
         super().on_event(event)
 
     def on_ring_active(self, change: ConfigurationChange, verdict: Verdict) -> None:
-        """Report the new members first, then the verdict."""
+        """Notify the subscribed programs of the new ring's members, and then of its quorum state."""
         before, members = self.verdict.members, verdict.members
         joined = [node for node in members if node not in before or node in self._departed]
         left = [node for node in before if node not in members or node in self._departed]
@@ -67,7 +67,10 @@ class Quorum(VerdictService):
 
 
 class QuorumSession(CorosyncSession):
-    """A connected program. model: the version of the library's interface, 0 or 1."""
+    """A program's connection to the `quorum` service.
+
+    model: the version of the client library's interface that the program uses, 0 or 1.
+    """
 
     def __init__(self, service: Quorum, client: Client) -> None:
         super().__init__(client, service.programs.may_control(client.credentials))
@@ -79,7 +82,10 @@ class QuorumSession(CorosyncSession):
         self._service.trackers.pop(self, None)
 
     def send_members(self, joined: Sequence[NodeId] = (), left: Sequence[NodeId] = ()) -> None:
-        """Send the members of the active ring. Model 0 has no such event."""
+        """Send the active ring's members to the program.
+
+        Do nothing if the program uses interface model 0, which has no such event.
+        """
         if self.model == 1:
             ring, members = self._service.verdict.ring_id, self._service.verdict.members
             counts = struct.pack("=I4xQI4xI4xI", ring.rep, ring.seq, len(members), len(joined), len(left))
@@ -99,7 +105,10 @@ class QuorumSession(CorosyncSession):
         return response(0, body=struct.pack("=I4x", self._service.is_quorate()))
 
     def _start_tracking(self, message: bytes) -> bytes:
-        """Send the quorum state now, on changes, or both, as the flags request. Fields: u32 flags at offset 16."""
+        """Send the current quorum state, subscribe the program to changes, or both, depending on the request's flags.
+
+        Request fields: u32 flags at offset 16.
+        """
         flags: int = struct.unpack_from("=I", message, 16)[0]
         if flags & (CURRENT | CHANGES):
             self.send_members()
@@ -135,5 +144,8 @@ class QuorumSession(CorosyncSession):
 
 
 def _nodes(nodes: Sequence[NodeId]) -> bytes:
-    """Encode the node list that ends an event. Add 4 bytes as corosync does, because the list starts in padding."""
+    """Encode the node list at the end of an event, followed by 4 unused bytes.
+
+    corosync sends these bytes too, because the list overlaps the trailing padding of the C struct.
+    """
     return struct.pack(f"={len(nodes)}I4x", *nodes)

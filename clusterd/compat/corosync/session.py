@@ -19,11 +19,11 @@ CURRENT, CHANGES, CHANGES_ONLY = 1, 2, 4
 
 
 class Request(NamedTuple):
-    """A kind of request.
+    """The definition of one request type of a corosync service.
 
-    size:   the minimum size in bytes, header included.
-    answer: returns the response, or a coroutine that returns it. Called with the session and the request.
-    public: True if every admitted program may send it. Otherwise, the program needs `may_control`.
+    size:   the request's minimum size in bytes, including the header.
+    answer: the handler, which takes the session and the request. It returns the response, or a coroutine that does.
+    public: True if any connected program may send the request. Otherwise, the program needs the `may_control` right.
     reply:  the response id to use when the request is refused.
     """
 
@@ -66,7 +66,7 @@ class CorosyncSession:
         return True
 
     def close(self) -> None:
-        """Stop answering. A change that the program has requested still takes place."""
+        """Stop answering the program's requests. Any change that it has already requested is still carried out."""
         self._closed = True
 
     async def _finish(self, answer: Coroutine[Any, Any, bytes]) -> None:
@@ -84,7 +84,7 @@ class CorosyncSession:
 
 
 def error_of(error: ClusterError) -> CsError:
-    """Return the code for a request that failed."""
+    """Return the corosync error code that corresponds to a ClusterError."""
     if isinstance(error, OutcomeUnknown):
         return CsError.TIMEOUT
     if isinstance(error, QueueFull):

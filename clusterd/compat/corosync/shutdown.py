@@ -1,7 +1,7 @@
-"""Asks the programs that track shutdowns, such as Pacemaker, before this node stops.
+"""Asks programs such as Pacemaker for their consent before this node stops.
 
-All of them must agree, unless the request is to stop regardless of their answers. A program that exits
-counts as agreeing.
+Only programs that have subscribed to shutdown requests are asked. All of them must agree, unless the request is
+flagged to ignore their answers. A program that exits is treated as having agreed.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ TIMEOUT = 5.0
 
 @dataclass(eq=False)
 class _Request:
-    """A request that waits for answers.
+    """A shutdown request that is waiting for the programs' answers.
 
-    outcome: True if the node may stop. Cancelled if the program that sent the request has ended.
+    outcome: resolves to True if the node may stop. It is cancelled if the requesting program exits.
     """
 
     client: Client
@@ -35,14 +35,17 @@ class _Request:
     refused: bool = False
 
     def remove(self, client: Client) -> None:
-        """Stop waiting for a program, which has answered or ended."""
+        """Stop waiting for a program that has answered or exited."""
         self.waiting.discard(client)
         if not self.waiting and not self.outcome.done():
             self.outcome.set_result(self.flags == REGARDLESS or not self.refused)
 
 
 class Shutdown:
-    """Decides whether to stop this node on request. stop: stops the node for a given reason and returns the result."""
+    """Decides whether to grant a request to stop this node.
+
+    stop: a function that stops the node for a given reason and returns the result.
+    """
 
     def __init__(self, stop: Callable[[str], CsError]) -> None:
         self._stop = stop
@@ -67,7 +70,9 @@ class Shutdown:
             request.remove(client)
 
     def request(self, client: Client, flags: int, timeout: float) -> CsError | Coroutine[Any, Any, CsError]:
-        """Stop this node if no program has to be asked. Otherwise, return a coroutine that waits for the answers.
+        """Handle a request to stop this node.
+
+        If no program has to be asked, stop at once. Otherwise, return a coroutine that waits for the answers.
 
         timeout: seconds after which missing answers count as refusals.
         """
@@ -82,7 +87,7 @@ class Shutdown:
         return self._decide(self._request, timeout)
 
     def answer(self, client: Client, agrees: bool) -> CsError:
-        """Handle a program's answer to the present request."""
+        """Handle a program's answer to the pending shutdown request."""
         request = self._request
         if request is None or client not in request.waiting:
             return CsError.ACCESS

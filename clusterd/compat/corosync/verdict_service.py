@@ -20,9 +20,9 @@ MAX_MESSAGE = 65536
 
 
 class VerdictService:
-    """The common part of the services `quorum` and `votequorum`.
+    """The base class of the `quorum` and `votequorum` services.
 
-    verdict: the newest one of the active ring. `on_ring_active` replaces it when another ring becomes active.
+    verdict: the latest quorum state of the active ring. `on_ring_active` replaces it when a new ring becomes active.
     """
 
     def __init__(self, programs: CompatServices) -> None:
@@ -33,7 +33,7 @@ class VerdictService:
         return self.programs.check_access(credentials)
 
     def is_quorate(self) -> bool:
-        """Return the current verdict, even if this process was paused and has not reported it yet."""
+        """Return True if the ring has enough votes now. The result is current even if this process was just paused."""
         self.programs.handlers.views.quorum()  # the node first handles what was due during a pause
         return self.verdict.by_votes and self.programs.node.votequorum.status().verdict.by_votes
 
@@ -47,5 +47,8 @@ class VerdictService:
             self.on_verdict(before)
 
     def on_verdict(self, before: Verdict) -> None:
-        """Notify programs of a verdict change within the same ring. before: the previous verdict."""
+        """Notify programs that the quorum state has changed within the same ring.
+
+        before: the previous quorum state.
+        """
         raise NotImplementedError

@@ -1,4 +1,4 @@
-"""The service `votequorum`: the votes behind the verdict, and requests to change them.
+"""Implements corosync's `votequorum` service, through which programs query and change the votes that decide quorum.
 
 Source: corosync's votequorum.c and ipc_votequorum.h.
 """
@@ -42,7 +42,7 @@ _INFO = struct.Struct("=9I255s5x")
 
 
 class Votequorum(VerdictService):
-    """The service `votequorum`."""
+    """Implements corosync's `votequorum` service, through which programs query and change votes."""
 
     name = "votequorum"
     max_message = MAX_MESSAGE
@@ -57,7 +57,7 @@ class Votequorum(VerdictService):
         return VotequorumSession(self, client)
 
     def on_event(self, event: NodeEvent) -> None:
-        """Report a new ring to a quorum device at once, because the ring may not become active without its vote."""
+        """Report a new ring to the quorum device immediately, because the ring's activation may wait for its vote."""
         if isinstance(event, ConfigurationChange) and event.regular and self.device.name:
             for tracker, context in list(self.trackers.items()):
                 if tracker.is_device:
@@ -65,7 +65,7 @@ class Votequorum(VerdictService):
         super().on_event(event)
 
     def on_ring_active(self, change: ConfigurationChange, verdict: Verdict) -> None:
-        """Report the new members first, then the verdict."""
+        """Notify the subscribed programs of the new ring's members, and then of its quorum state."""
         before, self.verdict = self.verdict, verdict
         for tracker, context in list(self.trackers.items()):
             if tracker.ring != verdict.ring_id:
@@ -90,21 +90,21 @@ class Votequorum(VerdictService):
     # -- changes ---------------------------------------------------------------------------------------------
 
     async def set_expected(self, votes: int) -> None:
-        """Do the same as `clusterctl expected`. Raises ClusterError."""
+        """Set the expected votes, as `clusterctl expected` does. Raises ClusterError."""
         await self.programs.handlers.admin.set_expected(votes)
 
     async def set_votes(self, node: NodeId, votes: int) -> None:
-        """Do the same as `clusterctl node set`: change the configuration of all nodes. Raises ClusterError."""
+        """Set a node's votes in the cluster's configuration, as `clusterctl node set` does. Raises ClusterError."""
         if abs(votes - self.programs.node.active_config.config.votes[node]) > MAX_VOTE_CHANGE:
             raise BadArgument(f"the votes can change by at most {MAX_VOTE_CHANGE} at once: use `clusterctl node set`")
         await self.programs.change_votes(node, votes)
 
 
 class VotequorumSession(CorosyncSession):
-    """A connected program.
+    """A program's connection to the `votequorum` service.
 
-    is_device: it has registered the quorum device.
-    ring:      the last ring whose members it has received.
+    is_device: True if the program has registered the quorum device.
+    ring:      the last ring whose members were sent to the program.
     """
 
     def __init__(self, service: Votequorum, client: Client) -> None:
@@ -123,7 +123,7 @@ class VotequorumSession(CorosyncSession):
         self.client.send_event(response(5, body=head + struct.pack(f"={len(members)}I", *members)))
 
     def send_verdict(self, context: int) -> None:
-        """Send the verdict and the state of all known nodes. The device is node 0."""
+        """Send the program the quorum state and the state of each known node. The quorum device appears as node 0."""
         core = self._service.programs.node.votequorum
         states = [(node, row.state) for node, row in sorted(core.rows.items())]
         if core.status().device_alive:
@@ -132,7 +132,10 @@ class VotequorumSession(CorosyncSession):
         self.client.send_event(response(3, body=head + b"".join(struct.pack("=II", *state) for state in states)))
 
     def _get_info(self, message: bytes) -> bytes:
-        """Return a node's votes and the quorum state. Fields: i32 node at offset 16 (0 for this node)."""
+        """Return a node's votes and the quorum state.
+
+        Request fields: i32 node id at offset 16; 0 means this node.
+        """
         programs = self._service.programs
         node: int = struct.unpack_from("=i", message, 16)[0] or programs.node.me
         core = programs.node.votequorum
@@ -162,9 +165,10 @@ class VotequorumSession(CorosyncSession):
         return self._change(text, partial(self._service.set_votes, node, votes), votes != config.votes[node])
 
     async def _change(self, text: str, change: Callable[[], Coroutine[Any, Any, None]], is_news: bool) -> bytes:
-        """Make a change and return the response. Add an entry to the cluster log, unless nothing is changed.
+        """Run `change`, record it in the cluster log, and return the response for the program.
 
-        text: describes the change, starting with a verb.
+        text:    a description of the change, starting with a verb.
+        is_news: False if the request changes nothing, in which case no log entry is written.
         """
         programs = self._service.programs
         try:
@@ -177,7 +181,10 @@ class VotequorumSession(CorosyncSession):
         return response(0)
 
     def _start_tracking(self, message: bytes) -> bytes:
-        """Send the state now, on changes, or both. Fields: u64 context at offset 16, u32 flags at 24."""
+        """Send the current quorum state, subscribe the program to changes, or both, depending on the request's flags.
+
+        Request fields: u64 context at offset 16, u32 flags at offset 24.
+        """
         context, flags = struct.unpack_from("=QI", message, 16)
         if flags & (CURRENT | CHANGES):
             verdict = self._service.verdict
@@ -204,7 +211,10 @@ class VotequorumSession(CorosyncSession):
         return response(0, self._service.device.unregister(_name(message, 16)))
 
     def _rename_device(self, message: bytes) -> bytes:
-        """Refuse to rename the quorum device, whose name must be the same on all nodes. No known program sends this."""
+        """Refuse a request to rename the quorum device, because its name must be the same on all nodes.
+
+        No known program sends this request.
+        """
         return response(0, CsError.NOT_SUPPORTED)
 
     def _poll_device(self, message: bytes) -> bytes:
@@ -235,5 +245,5 @@ class VotequorumSession(CorosyncSession):
 
 
 def _name(message: bytes, at: int) -> str:
-    """Return the name of a device, which ends in NUL."""
+    """Return the NUL-terminated device name at offset `at` in a request."""
     return message[at : at + 255].partition(b"\0")[0].decode(errors="replace")

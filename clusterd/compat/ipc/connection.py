@@ -1,7 +1,9 @@
 """Serves one connected program: reads its requests, and sends responses and events (clusterd/compat/service.py).
 
-The program sends one byte through the socket for each request that it has written to the ring, and expects one byte for
-each event. Responses need none. Sources: libqb's ipcs.c and ipc_shm.c.
+Messages travel through ring buffers in shared memory; the socket only announces them. The program sends one byte for
+each request, and expects one byte for each event. Responses are not announced.
+
+Sources: libqb's ipcs.c and ipc_shm.c.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ _RETRY, _LONGEST_RETRY = 0.001, 0.05
 
 @dataclass(slots=True)
 class Counters:
-    """Statistics of a connection, with the names of libqb."""
+    """The statistics of a connection. The fields are named as in libqb."""
 
     requests: int = 0
     responses: int = 0
@@ -43,15 +45,15 @@ class Counters:
 
 
 class Connection:
-    """A connected program. Implements `Client`.
+    """The connection to one program. Implements `Client`.
 
-    sock, files: the connected socket, and the descriptors of the rings' files. The connection closes them.
-    budget:      the time that all programs share.
-    defer:       calls its argument when the daemon has handled the events that arrived together.
+    sock, files: the connected socket and the file descriptors of the ring buffers. The connection closes them.
+    budget:      the processing time that all connected programs share.
+    defer:       schedules a callback for after the daemon has handled the current batch of events.
     on_invalid:  called with a description of the first invalid request.
-    on_closed:   called once with the connection and the reason, which is empty if the program has disconnected.
+    on_closed:   called once, with the connection and the reason. The reason is "" if the program itself disconnected.
 
-    Raises OSError if the files are unusable. In that case, the caller closes them and the socket.
+    Raises OSError if the files are unusable. The caller must then close the files and the socket.
     """
 
     def __init__(
@@ -138,7 +140,10 @@ class Connection:
                 self._loop.call_soon(self._poll)
 
     def _poll(self) -> None:
-        """Poll for a request once per event loop iteration, so that cluster traffic waits for at most one request."""
+        """Check the socket for the next request, and keep doing so for a short time after the last response.
+
+        Poll only once per event loop iteration, so that cluster traffic is delayed by at most one request.
+        """
         if not self.closed:
             self._on_readable()
         self._polling = not self.closed and time.monotonic() < self._poll_until
@@ -219,7 +224,7 @@ class Connection:
             self._defer(self._flush)
 
     def _flush(self) -> None:
-        """Write the waiting events. If the ring or the socket is full, try again later."""
+        """Send the queued events to the program. If the ring buffer or the socket is full, try again later."""
         self._flushing = False
         if self.closed or not (self._events or self._owed):
             return
@@ -231,7 +236,7 @@ class Connection:
             self._loop.call_later(self._pause, self._flush)
 
     def _write_events(self) -> int:
-        """Write as many of the waiting events as there is room for, and return their number."""
+        """Write as many queued events as fit into the ring buffer, and return the number written."""
         events, written = self._events, 0
         try:
             written = self._event_ring.write(events) if events else 0
@@ -250,7 +255,7 @@ class Connection:
 
     @property
     def queue(self) -> int:
-        """The number of events that wait for room in the ring."""
+        """The number of events that are waiting for space in the ring buffer."""
         return len(self._events)
 
     def set_flow_control(self, mode: int) -> None:
@@ -275,9 +280,9 @@ class Connection:
             self._loop.call_soon(self.close, reason)
 
     def close(self, reason: str) -> None:
-        """Close the connection.
+        """Close the connection to the program.
 
-        reason: "" if the program has disconnected.
+        reason: why the connection is being closed; "" if the program itself disconnected.
         """
         if self.closed:
             return

@@ -2,17 +2,22 @@
 
 See docs/internals/wire-protocol.md, "Programs of corosync and pmxcfs".
 
-clusterd-compat accepts programs, because they insist on a server that runs as root. It passes each connection to the
-daemon, through a private Unix socket beside the daemon's local socket:
+Programs written for corosync or pmxcfs require a server that runs as root, so clusterd-compat accepts their
+connections. It passes each connection to the daemon through a private Unix socket next to the daemon's local socket.
 
-    clusterd-compat                          daemon
-    START program                     ->              once
-    CHECK number, program's process   ->
-                                      <-     RESULT number, error, largest message
-    SERVE number, program's process   ->              with the socket and the files of the rings
-                                      <-     CLOSED number
+clusterd-compat sends:
 
-When either side ends, the other closes all programs' connections.
+    START    once, with the set of services to load: corosync or pve2
+    CHECK    to ask whether a process may connect
+    SERVE    to hand over a connection, with its socket and its ring buffer files
+
+The daemon sends:
+
+    RESULT   to answer CHECK, with an error code and the maximum message size
+    CLOSED   to report that a connection has been closed
+
+Every message except START has a number that identifies the connection. CHECK and SERVE also identify the process.
+When either side exits, the other closes the connections of all programs.
 """
 
 from __future__ import annotations
@@ -45,18 +50,18 @@ class Kind(IntEnum):
 
 
 def private_socket(path: str) -> str:
-    """Return the path of the private socket that belongs to a local socket."""
+    """Return the path of the private socket for clusterd-compat, given the path of the daemon's local socket."""
     return f"{os.path.splitext(path)[0]}-compat.sock"  # noqa: PTH122  the listener does not load pathlib
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A message from clusterd-compat.
+    """A message from clusterd-compat to the daemon.
 
     number:      identifies the connection.
-    credentials: those of the program's process.
-    service:     the service to which it connects; in START, the program in the table of services.
-    name:        the name of the program's process.
+    credentials: the pid, uid and gid of the connecting process.
+    service:     the service that the process connects to. In START, the set of services to load: corosync or pve2.
+    name:        the name of the connecting process.
     """
 
     kind: Kind
@@ -72,7 +77,7 @@ class Request:
 
     @classmethod
     def decode(cls, data: bytes) -> Request:
-        """Raises WireError."""
+        """Decode a request. Raises WireError."""
         if len(data) != _REQUEST.size or data[0] != VERSION or data[1] not in (Kind.START, Kind.CHECK, Kind.SERVE):
             raise WireError(f"message of {len(data)} bytes, version {data[:1].hex()}, kind {data[1:2].hex()}")
         _, kind, number, pid, uid, gid, service, name = _REQUEST.unpack(data)
@@ -81,10 +86,10 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A message from the daemon.
+    """A message from the daemon to clusterd-compat.
 
-    error:       the errno with which to refuse the program, or 0.
-    max_message: the size of the largest message, from which the client calculates the size of the rings.
+    error:       the errno with which to refuse the connecting program, or 0.
+    max_message: the maximum message size, from which the program calculates the size of the ring buffers.
     """
 
     kind: Kind
@@ -97,7 +102,7 @@ class Answer:
 
     @classmethod
     def decode(cls, data: bytes) -> Answer:
-        """Raises WireError."""
+        """Decode an answer. Raises WireError."""
         if len(data) != _ANSWER.size or data[0] != VERSION or data[1] not in (Kind.RESULT, Kind.CLOSED):
             raise WireError(f"message of {len(data)} bytes, version {data[:1].hex()}, kind {data[1:2].hex()}")
         _, kind, number, error, max_message = _ANSWER.unpack(data)

@@ -1,11 +1,12 @@
 """Maps files that other processes can change. Only the kernel ever accesses the mapped memory.
 
 A client may truncate its file at any time. Accessing the missing part of the mapping would kill this process with
-SIGBUS, whereas a system call only returns an error. This process uses the mapping only to keep the file in memory, and
-to pass addresses to the kernel, such as that of a semaphore (semaphore.py).
+SIGBUS, whereas a system call only returns an error. This process therefore never touches the mapping itself. The
+mapping keeps the file in memory and provides addresses for system calls, such as a semaphore's (semaphore.py).
 
-To write, this process has the kernel copy into the mapping, because write(2) would wait for the file's lock. A client
-can hold that lock indefinitely by writing from memory backed by its own FUSE file system. Reads take no lock.
+Data is written by having the kernel copy it into the mapping. write(2) is avoided because it waits for the file's lock.
+A client could hold that lock indefinitely by writing from memory backed by its own FUSE file system. Reading the file
+takes no lock.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ _FAILED = ctypes.c_void_p(-1).value
 
 
 class MappedFile:
-    """A mapping of the first `size` bytes of a file, which is locked in memory if this process may do so.
+    """A memory mapping of the first `size` bytes of a file.
 
-    Otherwise, its pages might be on a swapping disk when the daemon needs them, and delay the ring.
-    Raises OSError if the file cannot be mapped.
+    The mapping is locked in memory if this process is allowed to do so. Otherwise, its pages could be swapped out, and
+    reading them back would delay cluster traffic. Raises OSError if the file cannot be mapped.
     """
 
     def __init__(self, file: int, size: int) -> None:

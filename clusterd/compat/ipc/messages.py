@@ -47,8 +47,8 @@ def request_id(message: bytes) -> int:
 
 
 def response(ident: int, error: int = CsError.OK, body: bytes = b"") -> bytes:
-    """Return a response or an event.
+    """Encode a response or an event, including its libqb header.
 
-    error: a CsError for corosync's services, 0 or a negative errno for pve2; ignored in events.
+    error: a CsError for corosync's services; 0 or a negative errno for the `pve2` service. It is ignored in events.
     """
     return _RESPONSE.pack(ident, RESPONSE_HEADER + len(body), error) + body

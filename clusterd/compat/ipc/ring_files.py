@@ -1,6 +1,6 @@
-"""Creates the files of libqb's ring buffers (rings.py). It is separate so that clusterd-compat stays small.
+"""Creates the files for libqb's ring buffers.
 
-Source: libqb's ringbuffer.c.
+This module is separate from rings.py so that clusterd-compat stays small. Source: libqb's ringbuffer.c.
 """
 
 from __future__ import annotations
@@ -20,21 +20,24 @@ _SHARED = 128  # marks a semaphore (sem_t) as shared between processes
 
 
 def data_size(max_message: int) -> int:
-    """Return the size of a ring's data in bytes. The client calculates it in the same way."""
+    """Return the size of a ring buffer's data area in bytes, calculated in the same way as in the client library."""
     return (max_message + 13 + _PAGE - 1) // _PAGE * _PAGE
 
 
 def ring_names(directory: str, service: str) -> list[str]:
-    """Return the names of the rings for requests, responses and events. The names of their files have suffixes."""
+    """Return the base paths of the request, response and event ring buffers.
+
+    Each buffer has two files, whose names are the base path plus `-header` or `-data`.
+    """
     return [f"{directory}/qb-{ring}-{service}" for ring in ("request", "response", "event")]
 
 
 def create_files(directory: str, service: str, max_message: int, uid: int, gid: int) -> list[int]:
-    """Create the files of a connection, and return their descriptors: header and data of each ring.
+    """Create a connection's ring buffer files. Return the descriptors of each buffer's header file and data file.
 
-    directory: a new directory. The files belong to the client, so it can change them, but not create others.
+    directory: a new directory. The client owns the files and can change them, but cannot create other files there.
 
-    Raises OSError, including when shared memory is too full. The caller removes the directory.
+    Raises OSError on any failure, such as a lack of shared memory. The caller must then remove the directory.
     """
     size, names = data_size(max_message), ring_names(directory, service)
     disk = os.statvfs(directory)
@@ -67,10 +70,10 @@ def remove_files(directory: str) -> None:
 
 
 def _header(header: str, data: str, size: int) -> bytes:
-    """Return the initial content of a header file.
+    """Return the initial content of a ring buffer's header file.
 
-    header, data: the paths of both files.
-    size:         the size of the data in bytes.
+    header, data: the paths of the header file and the data file.
+    size:         the size of the data file in bytes.
     """
     content = bytearray(HEADER_SIZE)
     struct.pack_into("=III", content, 0, 0, 0, size // 4)  # write position, read position, words

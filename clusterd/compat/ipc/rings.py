@@ -1,11 +1,12 @@
 """Reads and writes libqb's ring buffers in shared memory.
 
-A connection has three rings: requests, responses and events. Each consists of two files: a header, with the positions
-and a semaphore, and the data. Positions count 32-bit words. A message is stored as a chunk: its length, a marker, and
-the message itself, padded to whole words. The semaphore counts the chunks.
+A connection has three ring buffers: for requests, responses and events. Each consists of a data file and a header file.
+The header holds a semaphore and the read and write positions, which are counted in 32-bit words. Each message is stored
+as a chunk: its length, a marker, and the message itself, padded to whole words. The semaphore counts the chunks.
 
-The files belong to the client, which may write anything to them and truncate them. So only the kernel accesses them
-(mapped_file.py explains why), and this process keeps its own copy of the positions that only it changes.
+The files belong to the client, which may overwrite or truncate them at any time. For that reason, they are accessed
+only through system calls (see mapped_file.py). This process also keeps a private copy of each position that it alone
+advances.
 
 Sources: libqb's ringbuffer.c and ringbuffer_int.h.
 """
@@ -52,16 +53,16 @@ class _Ring:
 
 
 class RequestRing(_Ring):
-    """The ring from which the server reads."""
+    """The ring buffer from which the server reads a program's requests."""
 
     def __init__(self, header: int, data: int, max_message: int) -> None:
         super().__init__(header, data, max_message)
         self._taken = 0  # messages that have not been released
 
     def take(self, count: int) -> list[bytes]:
-        """Return the next messages, at least one and at most `count`. `release` must follow before the next call.
+        """Read and return between one and `count` messages. Call `release` before calling this again.
 
-        count: the number of messages that the client has certainly written.
+        count: the number of messages that the client is known to have written.
 
         Raises OSError if the client has damaged the ring.
         """
@@ -107,7 +108,7 @@ class RequestRing(_Ring):
         return data
 
     def set_flow_control(self, mode: int) -> None:
-        """Store the mode that the client reads before each request. Raises OSError."""
+        """Set the flow control mode, which the client checks before each request. Raises OSError."""
         self._mapped_header.write(FLOW_CONTROL_AT, _MODE.pack(mode))
 
 
@@ -119,11 +120,11 @@ class OutputRing(_Ring):
         self._read_position = 0  # the client's, when it was last read
 
     def write(self, messages: Iterable[tuple[bytes, bytes | memoryview]]) -> int:
-        """Write as many messages as fit, in order. Return the number written.
+        """Write as many messages as fit into the ring buffer, in order. Return the number written.
 
-        messages: each as a header and a payload.
+        messages: pairs of (header, payload).
 
-        Raises OSError if the client has damaged the ring.
+        Raises OSError if the client has corrupted the ring buffer.
         """
         free = self._free()
         parts: list[bytes | memoryview] = []
@@ -149,7 +150,10 @@ class OutputRing(_Ring):
         return count
 
     def _free(self) -> int:
-        """Return the free bytes. One word stays free, because equal positions mean an empty ring."""
+        """Return the number of free bytes in the ring buffer.
+
+        One word always stays unused, because equal read and write positions mean that the buffer is empty.
+        """
         return self._size - 4 - (self._position - self._read_position) % self._size
 
     def _refresh_free(self) -> int:

@@ -1,13 +1,13 @@
-"""Changes the semaphores that libqb's ring buffers share with other processes.
+"""Updates the semaphores in libqb's ring buffers, which are shared with other processes.
 
-This process must not access them itself (mapped_file.py). Instead, the futex operation FUTEX_WAKE_OP lets the kernel
-add a number and wake a waiting thread.
+This process must not access the shared memory directly (see mapped_file.py). Instead, it uses the futex operation
+FUTEX_WAKE_OP, with which the kernel adds to the value and wakes a waiting thread.
 
-glibc's semaphore (sem_t) is a 64-bit integer. The low half is the value; the high half counts the waiting threads,
-which wait for the low half to change. So `sem_post` is an addition followed by a wake-up, as here.
+glibc's semaphore (sem_t) is a 64-bit integer. The low half is the value, and the high half counts the threads that are
+waiting for the value to change. `sem_post` is thus an addition followed by a wake-up, just like this operation.
 
-The kernel's addition is a full memory barrier, also on aarch64. What was written to a ring before is visible to a
-client that has seen the new value.
+The kernel's addition is a full memory barrier, even on aarch64. A client that sees the new value therefore also sees
+everything written to the ring buffer before it.
 """
 
 from __future__ import annotations
@@ -58,11 +58,14 @@ class SharedSemaphore:
         self._take_one = _operation(-1)
 
     def add(self, count: int) -> None:
-        """Add `count`, at most MAX_CHANGE, and wake a waiting thread. Raises OSError if the file was truncated."""
+        """Add `count` (at most MAX_CHANGE) to the semaphore, and wake a waiting thread.
+
+        Raises OSError if the file was truncated.
+        """
         self._change(self._add_one if count == 1 else _operation(count))
 
     def take(self, count: int) -> None:
-        """Subtract `count`, at most MAX_CHANGE. Raises OSError if the file was truncated."""
+        """Subtract `count` (at most MAX_CHANGE) from the semaphore. Raises OSError if the file was truncated."""
         self._change(self._take_one if count == 1 else _operation(-count))
 
     def _change(self, operation: ctypes.c_long) -> None:

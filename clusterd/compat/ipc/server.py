@@ -1,7 +1,6 @@
-"""Takes over connected programs from clusterd-compat (handover.py), and serves them.
+"""Takes over the programs' connections from clusterd-compat (see handover.py), and serves them.
 
-Refused and disconnected programs are logged with the reason. A program that tries again and again is logged once per
-hour.
+When a program is refused or disconnected, the reason is logged. A program that keeps retrying is logged once per hour.
 """
 
 from __future__ import annotations
@@ -38,9 +37,9 @@ _MAX_LINES_OF_USER = 16
 
 
 class IpcServer:
-    """Serves the programs of one daemon.
+    """The daemon's server for programs written for corosync or pmxcfs.
 
-    path:  the daemon's local socket. The private socket for clusterd-compat is beside it.
+    path:  the path of the daemon's local socket. The private socket for clusterd-compat is created next to it.
     defer: see `Connection`.
     """
 
@@ -63,7 +62,7 @@ class IpcServer:
         self._logged: dict[tuple[str, int, str, str], float] = {}
 
     def start(self) -> None:
-        """Wait for clusterd-compat. If that is impossible, log the reason and go on without it."""
+        """Listen for connections from clusterd-compat. If that fails, log a warning and continue without it."""
         try:
             self._socket = sockets.listen(self._path)
         except (OSError, Refused) as error:
@@ -122,7 +121,10 @@ class IpcServer:
         return len(connections) >= MAX_CONNECTIONS or of_user >= MAX_OF_USER
 
     def serve(self, request: Request, files: list[int], on_closed: Callable[[], None]) -> Connection | None:
-        """Serve a program, whose socket is the first of `files`. If that fails, log the reason and return None."""
+        """Start serving a program, and return its connection. On failure, log the reason and return None.
+
+        files: the descriptors of the program's socket and of its ring buffer files, in that order.
+        """
         sock, service = socket.socket(fileno=files[0]), self._services.services[request.service]
         sock.setblocking(False)
 
@@ -158,7 +160,10 @@ class IpcServer:
         return connection
 
     def load(self, program: str) -> None:
-        """Create the services for `program` (corosync or pve2). Import them in a thread, so the loop is not blocked."""
+        """Create the services for `program` (corosync or pve2).
+
+        Their modules are imported in a thread, so that the event loop is not blocked.
+        """
         loaded = log_failure(self._loop.run_in_executor(None, self._services.load, program))
         loaded.add_done_callback(lambda _: self._services.create(program))
 
@@ -183,7 +188,7 @@ class IpcServer:
 
 
 class Listener:
-    """A connected clusterd-compat process. When it ends, its programs are disconnected."""
+    """The connection to one clusterd-compat process. If that process exits, its programs are disconnected."""
 
     def __init__(self, server: IpcServer, sock: socket.socket) -> None:
         self._server = server
@@ -242,7 +247,10 @@ class Listener:
             self._loop.remove_writer(self._socket)
 
     def _send_answers(self) -> bool:
-        """Send the waiting answers. Return False if the socket is full, because many programs have ended at once."""
+        """Send the queued answers to clusterd-compat.
+
+        Return False if the socket is full, which can happen when many programs exit at once.
+        """
         try:
             while self._answers:
                 self._socket.send(self._answers[0].encode())

@@ -1,1 +1,1 @@
-"""clusterd-compat: accepts the programs of corosync and pmxcfs, and passes them to the daemon."""
+"""clusterd-compat: accepts connections from programs written for corosync or pmxcfs, and passes them to the daemon."""

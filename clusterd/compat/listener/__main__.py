@@ -1,12 +1,13 @@
-"""clusterd-compat: accepts programs that were written for corosync or pmxcfs, and passes them to clusterd.
+"""clusterd-compat: accepts connections from programs written for corosync or pmxcfs, and passes them to clusterd.
 
-It listens on libqb's socket names, which belong to the network namespace. Pacemaker insists on a server that runs as
-root, and the files in /dev/shm that a program shares with the server must belong to the program. clusterd does the rest
-(clusterd/compat/ipc/handover.py).
+It listens on libqb's socket names, which exist once per network namespace. clusterd does all further work (see
+clusterd/compat/ipc/handover.py).
 
-Rights: it must run as root. Of root's capabilities, it needs only CAP_CHOWN. It writes to /dev/shm. If it serves the
-host's own daemon, it also writes to /etc/corosync for corosync, and to /run/pve-cluster and /var/lib/rrdcached for
-pmxcfs. Its mount namespace must share /dev/shm with the programs.
+It must run as root for two reasons. Pacemaker accepts only a server that runs as root, and each program must be made
+the owner of its shared files in /dev/shm. The only capability that it needs is CAP_CHOWN.
+
+It writes to /dev/shm, which its mount namespace must share with the programs. When it serves the host's own daemon, it
+also writes to /etc/corosync (for corosync), or to /run/pve-cluster and /var/lib/rrdcached (for pmxcfs).
 
 Exit codes: 0 after a signal, 2 for an invalid command line or if another process serves the same programs, 1 for any
 other failure.
@@ -58,7 +59,10 @@ async def repeat(job: Callable[[], Coroutine[Any, Any, None]], log: Log) -> None
 
 
 async def serve(program: str, path: str, log: Log) -> int:
-    """Serve until the process receives a signal. Return the exit code, or REPLACED."""
+    """Accept programs until the process receives a signal, and return the exit code.
+
+    Return REPLACED if the daemon has a different protocol version, in which case the caller re-executes this program.
+    """
     loop, stop, notify = asyncio.get_running_loop(), asyncio.Event(), Notifier()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)

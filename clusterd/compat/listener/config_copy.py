@@ -35,7 +35,10 @@ CHECK_INTERVAL = 60.0
 
 
 async def follow(socket: str, log: Log) -> None:
-    """Keep the copy up to date until the task is cancelled. socket: the daemon's local socket."""
+    """Keep /etc/corosync/corosync.conf in sync with the active configuration until the task is cancelled.
+
+    socket: the path of the daemon's local socket.
+    """
     problem = ""
     while True:
         try:
@@ -66,10 +69,10 @@ async def _copy(cluster: AsyncClient, log: Log) -> None:
 
 
 def update(path: Path, text: bytes) -> Path | None:
-    """Write the configuration, unless it is already there. Raises OSError.
+    """Write the configuration to `path`, unless the file is up to date. Raises OSError.
 
-    If another program has written the file, keep it under another name, and return this name. A cluster of corosync may
-    still need it.
+    If another program wrote the existing file, back it up first and return the path of the backup. A corosync cluster
+    may still need that file.
     """
     content, present = _NOTICE + text + _GUARD, read_if_present(path)
     if present == content:
@@ -87,9 +90,11 @@ def update(path: Path, text: bytes) -> Path | None:
 
 
 def is_edited(path: Path, text: bytes, version: int) -> bool:
-    """Return True if a program or a user has edited the copy. A copy with an older version is merely outdated.
+    """Return True if a program or a user has edited the configuration copy at `path`.
 
-    text, version: the active configuration.
+    A copy with an older config_version counts as outdated, not as edited.
+
+    text, version: the text and config_version of the active configuration.
     """
     try:
         content = path.read_bytes()
@@ -101,9 +106,10 @@ def is_edited(path: Path, text: bytes, version: int) -> bool:
 
 
 def is_being_edited(path: Path, text: bytes, version: int) -> bool:
-    """Return True if the copy was edited in the last minute.
+    """Return True if the configuration copy at `path` was edited in the last minute and still has `identity` keys.
 
-    pcs edits the copies on all nodes, then reloads on one. The edit must still exist then, so that the reload fails.
+    pcs edits the copies on all nodes, and then requests a reload on one node. That reload must detect the edit and
+    fail, so the copy must not be overwritten in the meantime.
     """
     if not is_edited(path, text, version):
         return False
@@ -113,9 +119,9 @@ def is_being_edited(path: Path, text: bytes, version: int) -> bool:
 
 
 def _keep(path: Path, text: bytes) -> Path:
-    """Back up `text` next to `path`, and return the path of the backup.
+    """Write `text` to a backup file next to `path`, and return the backup's path.
 
-    Reuse an identical backup if there is one, such as that made by `clusterctl import`.
+    If an identical backup already exists, for example from `clusterctl import`, return its path instead.
     """
     for other in sorted(path.parent.glob(f"{path.name}.*")):
         if read_if_present(other) == text:

@@ -17,9 +17,9 @@ _RECONNECT = 0.1
 
 
 class DaemonLink:
-    """The connection to the daemon.
+    """The connection from clusterd-compat to the daemon.
 
-    on_closed: called with the number of each connection that the daemon has closed, also if the daemon ends.
+    on_closed: called with a connection's number when the daemon closes that connection or exits.
     """
 
     def __init__(
@@ -35,7 +35,10 @@ class DaemonLink:
         self._served: set[int] = set()
 
     async def follow(self) -> None:
-        """Stay connected to the daemon. Log an error and return only if the daemon has a different protocol version."""
+        """Keep the connection to the daemon open, and reconnect when necessary.
+
+        If the daemon has a different protocol version, log an error and return. Otherwise, never return.
+        """
         reported = False
         while True:
             try:
@@ -85,7 +88,7 @@ class DaemonLink:
             self._checks.pop(request.number, None)
 
     def serve(self, request: Request, files: Sequence[int]) -> None:
-        """Pass a program to the daemon. Raises OSError."""
+        """Hand a program's connection over to the daemon. Raises OSError."""
         if self._socket is None:
             raise OSError("clusterd has ended")
         socket.send_fds(self._socket, [request.encode()], files)

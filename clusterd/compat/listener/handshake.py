@@ -1,6 +1,7 @@
-"""Accepts programs under libqb's socket names and answers their first message.
+"""Accepts programs on libqb's socket names and performs the handshake.
 
-The answer names the files of the rings, or contains an error. Sources: libqb's ipc_setup.c and ipc_int.h.
+The response to a program's first message contains either the paths of the ring buffer files or an error.
+Sources: libqb's ipc_setup.c and ipc_int.h.
 """
 
 from __future__ import annotations
@@ -44,10 +45,10 @@ _REPEAT = 3600.0
 
 
 def encode_response(error: int, max_message: int = 0, names: Iterable[str] = ("", "", "")) -> bytes:
-    """Return the answer to a program's first message.
+    """Return the response to a program's first message.
 
     error: the errno with which the program is refused, or 0.
-    names: those of the rings.
+    names: the base paths of the three ring buffers.
     """
     kind = 0 if error else _SHARED_MEMORY
     encoded = (os.fsencode(name) for name in names)
@@ -69,7 +70,7 @@ class Acceptor:
         self._logged: dict[str, float] = {}  # reason -> time
 
     def listen(self, services: Iterable[str]) -> None:
-        """Listen for the programs of these services. Raises NameTaken."""
+        """Listen on the socket names of these services. Raises NameTaken if a name is already in use."""
         for service in services:
             sock = listen(service)
             self.listening.append(sock)
@@ -114,7 +115,7 @@ class Acceptor:
                 return
 
     async def _answer(self, sock: socket.socket, service: str, credentials: Credentials) -> bytes:
-        """Pass a program to the daemon, and return the answer for the program."""
+        """Try to hand a program's connection over to the daemon, and return the handshake response."""
         self._number = number = self._number + 1 & 0xFFFFFFFF
         request = Request(Kind.CHECK, number, credentials, service, await complete_process_name(credentials.pid))
         deadline = self._loop.time() + RING_TIMEOUT
@@ -126,10 +127,10 @@ class Acceptor:
         return encode_response(0, result.max_message, ring_names(self._files.directory(number), service))
 
     async def _hand_over(self, sock: socket.socket, request: Request) -> Answer:
-        """Ask the daemon whether a program may connect. If it may, create its files and pass it to the daemon.
+        """Ask the daemon whether a program may connect. If so, create its ring buffers and hand the connection over.
 
-        Programs are handled one at a time, so that their messages cannot fill the socket to the daemon. This also
-        ensures that the limits on connections and memory account for all earlier programs.
+        Programs are handled one at a time, so that the requests cannot fill the socket to the daemon. This also
+        ensures that the limits on connections and memory take all earlier programs into account.
         """
         number, process, files = request.number, request.credentials, list[int]()
         async with self._turn:
@@ -162,7 +163,7 @@ def credentials_of(sock: socket.socket) -> Credentials:
 
 
 def process_name(pid: int) -> str:
-    """Return the name that the kernel stores for a process, or "?" if it has ended. It is safe to log."""
+    """Return the kernel's name for a process, sanitized for logging, or "?" if the process has exited."""
     try:
         return _printable(_read(pid, "comm").removesuffix("\n"))
     except OSError:
@@ -170,9 +171,10 @@ def process_name(pid: int) -> str:
 
 
 async def complete_process_name(pid: int) -> str:
-    """Return `process_name`, completed from the command line if the kernel has truncated it.
+    """Return the full name of a process, using its command line if the kernel has truncated the name.
 
-    The command line is in the target process's memory, so that process can block the read. Only the caller is delayed.
+    The command line is stored in the process's own memory, so that process can make the read block. The read therefore
+    runs in a separate thread, where it delays only the caller.
     """
     name = process_name(pid)
     if len(name) < _LONGEST_NAME:

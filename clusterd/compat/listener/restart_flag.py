@@ -1,7 +1,7 @@
-"""Manages the flag file that signals to Proxmox VE that clusterd-compat, which replaces pmxcfs, is restarting.
+"""Manages the flag file that signals to Proxmox VE that clusterd-compat, the replacement for pmxcfs, is restarting.
 
-While the file exists, Proxmox VE's programs repeat their requests for up to 10 seconds. Without it, they fail at once.
-pmxcfs does the same: it creates the file when it stops, and removes it when it has started.
+While the file exists, Proxmox VE's programs retry their requests for up to 10 seconds. Without the file, they fail at
+once. pmxcfs uses the file in the same way: it creates the file when it stops, and removes it once it has started.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _FLAG = Path("/run/pve-cluster/cfs-restart-flag")
 
 
 def create() -> None:
-    """Create the file if possible, readable for Proxmox VE's web service."""
+    """Create the restart flag file, and make it readable by Proxmox VE's web service. Ignore errors."""
     with contextlib.suppress(OSError):
         _FLAG.parent.mkdir(exist_ok=True)
         _FLAG.touch()

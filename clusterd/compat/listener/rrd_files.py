@@ -1,7 +1,7 @@
 """Stores the metrics of all nodes, guests and storages in RRD files, from which Proxmox VE draws its graphs.
 
-rrdcached writes the files. Proxmox VE installs this daemon; without it, nothing happens. Version 8 of Proxmox VE reads
-other files than version 9, with fewer columns. The metrics may come from nodes with either version.
+The files are written by rrdcached, a daemon that Proxmox VE installs. Without rrdcached, nothing is stored. Proxmox VE
+8 and 9 read different files, and those of version 8 have fewer columns. Metrics may come from nodes of either version.
 
 Sources: rrdcached(1); pmxcfs's status.c for paths, columns and archives.
 """
@@ -48,7 +48,7 @@ class Kind:
 class Layout:
     """The RRD file layout of one version of Proxmox VE.
 
-    archives: (steps per value, number of values) for each archive of averages and of maxima in a file.
+    archives: pairs of (steps per value, number of values). Each pair defines one AVERAGE and one MAX archive.
     """
 
     kinds: dict[str, Kind]
@@ -95,7 +95,7 @@ def installed_layout() -> Layout:
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The values of a file at one time, as rrdcached expects them: `TIME:VALUE:VALUE...`."""
+    """One update for an RRD file, in the format that rrdcached expects: `TIME:VALUE:VALUE...`."""
 
     kind: Kind
     file: str
@@ -104,9 +104,9 @@ class Sample:
 
 
 def parse_line(line: str, layout: Layout) -> Sample | None:
-    """Parse a line of the special file `.rrd`: `KEY:VALUE:VALUE...`. Return None if it is not stored in a file.
+    """Parse a `KEY:VALUE:VALUE...` line of the special file `.rrd`. Return None if it belongs in no RRD file.
 
-    Lines from other versions of Proxmox VE have more or fewer columns.
+    Lines from other versions of Proxmox VE are truncated or padded to the expected number of columns.
     """
     key, *values = line.split(":")
     found = _KEY.fullmatch(key)
@@ -122,7 +122,7 @@ def parse_line(line: str, layout: Layout) -> Sample | None:
 
 
 class RrdFiles:
-    """Keeps the files up to date."""
+    """Keeps Proxmox VE's RRD files up to date with the cluster's metrics."""
 
     def __init__(self, layout: Layout) -> None:
         self._layout = layout
@@ -151,10 +151,11 @@ class RrdFiles:
                 reported = problem
 
     async def store(self, lines: Iterable[str]) -> str:
-        """Store the samples that are newer than those in the files. Return rrdcached's last error, or "".
+        """Add all new samples to the RRD files. Return rrdcached's last error, or "" if there was none.
 
         lines: lines of the special file `.rrd`.
-        Raises OSError if rrdcached does not run or a directory cannot be created.
+
+        Raises OSError if rrdcached is not running or a directory cannot be created.
         """
         parsed = [sample for line in lines if (sample := parse_line(line, self._layout)) is not None]
         known, self._times = self._times, {}
@@ -187,7 +188,7 @@ class RrdFiles:
 
 
 def _create_directory(path: Path) -> None:
-    """Create a directory in DIRECTORY, readable for Proxmox VE's web service. Raises OSError."""
+    """Create a directory below DIRECTORY, and make it readable by Proxmox VE's web service. Raises OSError."""
     if not path.is_dir():
         _create_directory(path.parent)
         path.mkdir()

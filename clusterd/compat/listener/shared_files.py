@@ -1,7 +1,7 @@
-"""Manages the files that programs share with the daemon.
+"""Manages the ring buffer files that programs share with the daemon.
 
-All files of this process are in one directory in /dev/shm. The process holds a lock on it, so the next process can
-recognize and remove the directories of killed ones, also those from other containers.
+Each clusterd-compat process keeps all its files in one directory in /dev/shm, and holds a lock on that directory.
+An unlocked directory therefore belongs to a killed process, possibly in another container. The next process removes it.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ _PLACE = Path("/dev/shm")
 
 
 class SharedFiles:
-    """The directory of this process. Use it as a context manager.
+    """This process's directory of ring buffer files in /dev/shm. Use it as a context manager.
 
-    program: part of the directory's name.
+    program: the set of services (corosync or pve2), which becomes part of the directory's name.
     """
 
     def __init__(self, program: str) -> None:
@@ -74,7 +74,7 @@ class SharedFiles:
 
 
 def _lock(directory: str | Path) -> int:
-    """Lock a directory, and return the descriptor that holds the lock. Raises OSError if another process has it."""
+    """Lock a directory, and return the descriptor that holds the lock. Raises OSError if it is already locked."""
     file = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -1,7 +1,7 @@
-"""Looks up properties in the configurations of all guests, which Proxmox VE's web interface does every few seconds.
+"""Looks up properties in the configuration files of all guests. Proxmox VE's web interface does this every few seconds.
 
-A guest's configuration consists of lines `name: value`. Those after the first line that starts with `[` belong to
-snapshots and pending changes, and are ignored. Each configuration is parsed once after it has changed.
+A guest's configuration file consists of `name: value` lines. Everything from the first line that starts with `[` is
+ignored, because it describes snapshots and pending changes. A file is parsed again only after it has changed.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class GuestProperties:
         self._changed: list[tuple[int, Entry]] = []  # not parsed yet
 
     def refresh(self) -> bool:
-        """Parse up to SLICE changed configurations. Return True if none are left."""
+        """Parse the next batch of changed guest configurations (at most SLICE). Return True if none are left."""
         version = self._version()
         if version != self._seen:
             self._compare()
@@ -54,10 +54,11 @@ class GuestProperties:
                 self._changed.append((guest.number, entry))
 
     def find(self, names: Sequence[str], number: int) -> dict[int, dict[str, str]] | None:
-        """Return the named properties of each guest that has any of them. `refresh` must have returned True.
+        """Return the requested properties by guest, omitting guests that have none of them.
 
-        number: the guest; 0 for all guests.
-        Returns None if the guest does not exist.
+        Call this only after `refresh` has returned True.
+
+        number: the id of one guest, or 0 for all guests. If that guest does not exist, the result is None.
         """
         if number and number not in self._guests:
             return None

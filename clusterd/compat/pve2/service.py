@@ -1,8 +1,10 @@
 """Answers the requests that Proxmox VE's programs send to pmxcfs, under the same socket name: `pve2`.
 
-Root may use all requests. Members of the group `www-data`, such as Proxmox VE's web server, may only read, and only
-what the local socket and the mount let them read. A response contains either data or a negative errno. The texts of
-special files, such as `.members`, come from clusterd/server/handlers/special_files.py.
+Root may send any request. Members of the group `www-data`, such as Proxmox VE's web server, have read-only access. They
+can read only what they could also read through the local socket or the mount.
+
+A response contains either data or a negative errno. The content of special files, such as `.members`, comes from
+clusterd/server/handlers/special_files.py.
 
 Sources: PVE::Cluster, which sends the requests, and pmxcfs's server.c.
 """
@@ -49,7 +51,7 @@ _ESCAPED = re.compile(r"\\u([0-9a-f]{4})")
 
 
 class Pve2:
-    """The service `pve2`."""
+    """Implements `pve2`, the IPC service of pmxcfs that Proxmox VE's programs connect to."""
 
     name = "pve2"
     max_message = MAX_MESSAGE
@@ -66,11 +68,11 @@ class Pve2:
             self._group = -1
 
     def check_access(self, credentials: Credentials) -> int:
-        """Accept root, and the group `www-data` if it may read files."""
+        """Allow root to connect. Allow the group `www-data` too, provided that it has read access to the tree."""
         return 0 if Caller.VIEWER in self.caller(credentials) else errno.EACCES
 
     def caller(self, credentials: Credentials) -> Caller:
-        """Return the rights of a process. As in pmxcfs, its primary group decides, even if its user is root."""
+        """Return the rights of a process. As in pmxcfs, they depend on its primary group, even if it runs as root."""
         if credentials.gid == self._group:
             return self._authority.caller(Peer(credentials.pid, uid=-1, gid=self._group))
         return Caller.ADMIN if (credentials.uid, credentials.gid) == (0, 0) else Caller.OTHER
@@ -88,7 +90,7 @@ class _Failed(Exception):  # noqa: N818  never leaves this module
 
 
 class Pve2Session:
-    """A connected program. Each request has a method that returns the data of its response."""
+    """A program's connection to the `pve2` service. Each request type has a method that returns the response data."""
 
     def __init__(self, service: Pve2, client: Client) -> None:
         self._service = service
@@ -215,7 +217,7 @@ class Pve2Session:
         return json.dumps(found).encode()
 
     def _verify_token(self, body: bytes) -> bytes:
-        """Succeed if the file of API tokens contains this line: `USER!TOKEN SECRET`."""
+        """Verify an API token, given as `USER!TOKEN SECRET`. Fail with ENOENT unless the token file has this line."""
         if Caller.PROXY not in self._caller:  # the answer reveals something about a private file
             raise _Failed(errno.EPERM)
         token = body[:-1]
@@ -229,7 +231,7 @@ class Pve2Session:
         return b""
 
     def _require_readable(self) -> None:
-        """Fail while the tree is not readable. Otherwise, files would seem to be missing."""
+        """Fail with EAGAIN while the tree is not readable, so that files are not wrongly reported as missing."""
         if self._service.node.replica.read_refusal():
             raise _Failed(errno.EAGAIN)
 
@@ -263,6 +265,6 @@ def _text(data: bytes) -> str:
 
 
 def _unescape(text: str) -> str:
-    """Return the text with the characters that Proxmox VE has written as `\\uXXXX`, two for one beyond U+FFFF."""
+    """Decode the four-digit Unicode escapes that Proxmox VE writes. A character beyond U+FFFF takes two escapes."""
     units = _ESCAPED.sub(lambda found: chr(int(found[1], 16)), text)
     return units.encode("utf-16", "surrogatepass").decode("utf-16", "replace")

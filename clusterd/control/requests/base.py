@@ -48,7 +48,7 @@ class Request(BaseModel):
         return ()
 
     def changed(self) -> tuple[str, ...]:
-        """Return the entries that this request changes, each with everything below it."""
+        """Return the paths that this request changes. Each path stands for its whole subtree."""
         return ()
 
     def reserved_name(self) -> str:
@@ -56,7 +56,10 @@ class Request(BaseModel):
         return ""
 
     def action(self) -> str:
-        """Return the audit log text, starting with an infinitive, or "" to use the operation's name. Omit secrets."""
+        """Return the description of this request for the audit log, or "" to use the operation's name.
+
+        The text must start with an infinitive and must not contain secrets.
+        """
         return ""
 
     def time_limit(self) -> float | None:
@@ -73,12 +76,12 @@ class Change(Request):
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """The declaration of an operation.
+    """The declaration of an operation of the local socket.
 
-    request:       the model that checks the arguments.
-    shape:         the type of the answer, or of a stream's events.
+    request:       the model that validates the arguments.
+    shape:         the type of the response, or of a stream's events.
     http:          the method and path below /api/v1, such as `GET /status`; "" if HTTP clients cannot call it.
-    unrecorded:    why the audit log omits the operation, although it needs more than read permission.
+    unrecorded:    the reason for not auditing an operation that needs more than read permission.
     ends_sessions: True if the operation can end all sessions of web users (clusterd/server/connections/session.py).
     """
 

@@ -12,9 +12,9 @@ MAX_CONFIG = 256 * 1024
 
 
 class ClusterChange(Change):
-    """A cluster change that supports a dry run.
+    """A request that changes the cluster and supports a dry run.
 
-    dry_run: whether to only check the change and report its effects.
+    dry_run: if True, only check the change and report the effects that it would have.
     """
 
     dry_run: bool = False
@@ -79,7 +79,7 @@ class RollBackConfig(ConfigChange):
 
 @operation("recovery", "group", recovery.Recovery, http="GET /recovery")
 class GetRecovery(Request):
-    """Return what remains of a cluster that has lost its majority."""
+    """Return the surviving members and data of a cluster that has lost its majority."""
 
 
 @operation("recover", "owner", recovery.Recovered, unrecorded="writes its own entry before it starts")

@@ -23,7 +23,7 @@ def _not_root(path: str) -> str:
 
 
 def _not_hidden(path: str) -> str:
-    """Raise ValueError for a path that a link or special file would hide in the mounted tree."""
+    """Validate a path. Raise ValueError if a built-in symlink or special file would shadow it in the mounted tree."""
     name, _, below = path.partition("/")
     if name in LINKS:
         target = "/".join((LINKS[name].format("NAME"), *filter(None, [below])))
@@ -47,9 +47,10 @@ class PathRequest(Request):
 
 
 def with_private_paths(path: str) -> tuple[str, ...]:
-    """Return the paths to check for permission to change `path` and everything below it.
+    """Return the paths whose permissions must be checked before `path` is changed recursively.
 
-    If there may be private directories below it, the result includes a path that represents them.
+    The result always includes `path`. If there may be private directories below it, a placeholder path is added to
+    represent them.
     """
     if not may_contain_private(path):
         return (path,)
@@ -127,16 +128,17 @@ class Move(FileChange):
 class Part(PathRequest):
     """One change in a transaction.
 
-    revision: the revision that the entry must have; 0 if it must not exist; None for any. Ignored for mkdir.
+    revision: the revision that the entry must have. 0 requires that the entry does not exist, and None skips the
+              check. Ignored for mkdir.
     mtime:    the entry's new modification time in nanoseconds since 1970; None for the current time.
 
-    Other fields, by `op`:
-    put:      data.
-    write:    data, at `offset` (None for the end). With `truncate`, the file ends after the data.
-    mkdir:    parents.
-    mv:       to. `replace` allows it to replace an existing entry.
-    rm:       recursive. `only` restricts it to a file or a directory.
-    touch:    none.
+    The remaining fields depend on `op`:
+    put:      `data` is the file's new content.
+    write:    `data` is written at `offset`, or appended if that is None. `truncate` cuts the file off after the data.
+    mkdir:    `parents` also creates missing parent directories.
+    mv:       `to` is the new path. `replace` allows an existing entry to be replaced.
+    rm:       `recursive` removes a whole subtree. `only` requires the entry to be a file, or to be a directory.
+    touch:    has no further fields.
     """
 
     op: Literal["put", "write", "mkdir", "mv", "rm", "touch"]
@@ -169,8 +171,8 @@ class Part(PathRequest):
 class Transaction(Change):
     """Make several changes to the tree, either all of them or none.
 
-    conditions: path -> the revision that the entry must have before the first part; 0 if it must not exist. For a lease
-                (`priv/lease/NAME`), the value is its token instead of a revision.
+    conditions: path -> the revision that the entry must have before the transaction; 0 if the entry must not exist.
+                For a lease (`priv/lease/NAME`), give the lease's token instead of a revision.
     """
 
     timeout: Seconds = 10.0
@@ -266,9 +268,9 @@ class FileLog(Stat):
 
 @operation("fs_at", "read", files.PastEntries)
 class FilesAt(Stat):
-    """Return an entry and everything below it as they were at an earlier revision, one page at a time.
+    """Return an entry and its subtree as they were at an earlier revision, one page at a time.
 
-    after: the value of `after` in the previous page.
+    after: the `after` value from the previous page's response.
     """
 
     path: Path = ""
@@ -298,6 +300,6 @@ class ReadDiscarded(Request):
 
 @operation("fs_outcome", "read", files.Outcome, http="GET /outcomes/{operation_id}")
 class OutcomeOf(Request):
-    """Return the outcome of an operation that was answered with status 504."""
+    """Look up the outcome of an operation whose response reported an unknown outcome (HTTP status 504)."""
 
     operation_id: OperationId

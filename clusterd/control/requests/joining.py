@@ -45,12 +45,12 @@ class JoiningHost:
 
 @operation("join_check", "web", cluster.JoinCheck, unrecorded="only checks")
 class JoinCheck(Request):
-    """Check whether a host can join.
+    """Check whether a host can join the cluster.
 
     address: the address from which the host connected.
     secret:  a one-time token or the cluster's password.
-    code:    from the second factor of `admin`, if the secret is the password.
-    links:   link -> IP address, which is written to corosync.conf and used without a name lookup.
+    code:    the second-factor code of the user `admin`. It applies only if `secret` is the password.
+    links:   link -> IP address. The addresses are written to corosync.conf and used without a name lookup.
     skew:    seconds by which the host's clock is ahead of this node's.
     """
 
@@ -110,7 +110,7 @@ class Join(JoinCheck, Change):
 
 @operation("join_back", "web", cluster.TakenBack, unrecorded="writes its own entry")
 class JoinBack(Change):
-    """Cancel a join, with the ticket that the host has chosen for it."""
+    """Cancel a host's join. The host must present the secret ticket that it chose when it asked to join."""
 
     name: str = Field(pattern=NODE_NAME, max_length=63)
     ticket: str = Field(max_length=64, repr=False)

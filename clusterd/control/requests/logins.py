@@ -21,7 +21,7 @@ class LogIn(Request):
 
     address: the address from which the user connected.
     user:    the user's name; "" if the secret comes from a one-time link.
-    code:    from the user's second factor, if they have one.
+    code:    the user's second-factor code, if a second factor is enabled.
     """
 
     timeout: Seconds = 10.0

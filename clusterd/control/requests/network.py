@@ -58,10 +58,10 @@ class Probe(ProbeMembers):
 
 @operation("probe_listen", "owner", network.ProbesHeard, unrecorded="only measures")
 class ProbeListen(Request):
-    """Answer probes.
+    """Answer network measurement probes from other hosts.
 
-    secret:  answer only probes that are signed with this secret.
-    seconds: how long to answer.
+    secret:  only probes signed with this secret are answered.
+    seconds: how long to keep answering.
     once:    whether to stop after the first measurement.
     """
 
@@ -72,7 +72,7 @@ class ProbeListen(Request):
 
 @operation("qdevice_check", "owner", device.ArbiterPaths, unrecorded="only measures")
 class DeviceCheck(Request):
-    """Connect to an arbiter from all members."""
+    """Test whether every member can connect to an arbiter."""
 
     host: str = Field(min_length=1, max_length=253)
     port: int = Field(ge=1, le=65535)

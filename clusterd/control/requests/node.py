@@ -14,7 +14,7 @@ MAX_CUTS = 32 * 31 * MAX_LINKS  # a lab has at most 32 nodes
 
 @operation("ping", "read", status.Pong, http="GET /ping")
 class Ping(Request):
-    """Return the version of the contract and the position in the log."""
+    """Return the API version and the node's current position in the replicated log."""
 
 
 @operation("status", "read", status.Status, http="GET /status")
@@ -29,7 +29,7 @@ class GetQuorum(Request):
 
 @operation("quorum_watch", "read", status.Quorum, stream=True, http="GET /quorum/watch")
 class WatchQuorum(Request):
-    """Stream the current quorum verdict, then each new one."""
+    """Stream the current quorum state, then every change to it."""
 
 
 @operation("nodes", "read", status.Nodes, http="GET /nodes")
@@ -83,7 +83,10 @@ class SetDebug(Change):
 
 
 class Cut(Request):
-    """One blocked direction between two nodes on one link of a lab. Node 0 is the arbiter."""
+    """A simulated one-way network failure between two nodes of a test cluster, on a single link.
+
+    Node id 0 stands for the arbiter.
+    """
 
     from_: int = Field(alias="from", ge=0, le=MAX_NODE_ID)
     to: int = Field(ge=0, le=MAX_NODE_ID)
@@ -92,6 +95,6 @@ class Cut(Request):
 
 @operation("lab_cuts", "lab", status.Cuts, unrecorded="exists only in labs")
 class CutList(Request):
-    """Replace the list of paths that a lab has cut."""
+    """Replace the list of simulated network failures in a test cluster."""
 
     cuts: list[Cut] = Field(max_length=MAX_CUTS)

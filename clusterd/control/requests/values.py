@@ -56,8 +56,10 @@ class ListValues(Request):
 class WriteLog(Change):
     """Add a note to the cluster log.
 
-    user, pid: the author and the process; a `pid` of None means the client. Only root and the daemon's user can
-               choose these values.
+    user: the note's author.
+    pid:  the id of the author's process; None for the client's own process.
+
+    Only root and the daemon's user can choose `user` and `pid`.
     """
 
     timeout: Seconds = 10.0
@@ -72,10 +74,12 @@ class WriteLog(Change):
 class WatchLog(Request):
     """Stream the newest entries of the cluster log, then each new one.
 
-    limit: maximum number of existing entries to start with.
+    limit: the maximum number of existing entries to send first.
+    user:  include only this user's entries.
+    node:  include only entries from the node with this name.
+    kinds: include only entries of these kinds.
 
-    user, node, kinds: return only the entries of this user, from the node with this name, and of these kinds; None for
-                       all.
+    A filter that is None matches all entries.
     """
 
     limit: int = Field(default=0, ge=0, le=MAX_FOLLOWED)
@@ -88,7 +92,8 @@ class WatchLog(Request):
 class ReadLog(WatchLog):
     """List the newest entries of the cluster log.
 
-    since, until: return only entries written at `since` or later, and before `until`, in Unix seconds.
+    since: include only entries written at or after this Unix time.
+    until: include only entries written before this Unix time.
     """
 
     limit: int = Field(default=DEFAULT_COUNT, ge=0, le=MAX_ENTRIES)
@@ -115,5 +120,8 @@ class ReadSpecial(Request):
     name: str
 
     def read(self) -> tuple[str, ...]:
-        """Return the file name for the permission check. `.members` is exempt, because `status` shows it to anyone."""
+        """Return the name of the special file, so that the caller's read permission is checked.
+
+        `.members` needs no check, because `status` shows its content to everyone.
+        """
         return () if self.name == ".members" else (self.name,)

@@ -1,4 +1,4 @@
-"""Defines the responses to configuration changes and joining hosts, as part of the API contract (see status.py)."""
+"""Defines the responses to configuration changes and join requests, as part of the API contract (see status.py)."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ class Reloaded(TypedDict):
 
     confirm_s:   seconds after which the change is rolled back unless all nodes have confirmed it; None if no
                  confirmation is needed.
-    confirm_why: why the change needs no confirmation. None if it does, if nothing has changed, and for dry runs and key
-                 rotations.
-    warnings:    settings in the text that have no effect.
+    confirm_why: the reason why the change needs no confirmation. None if confirmation is needed or nothing has changed.
+                 Also None for dry runs and key rotations.
+    warnings:    warnings about settings that have no effect.
     """
 
     config_version: int
@@ -33,7 +33,7 @@ class Reloaded(TypedDict):
 
 
 class Confirmed(TypedDict):
-    """The outcome of an unconfirmed change.
+    """The outcome of a configuration change that had to be confirmed by all nodes.
 
     config_version: the version that is now active.
     reasons:        why the change was rolled back.
@@ -45,7 +45,10 @@ class Confirmed(TypedDict):
 
 
 class JoinNode(TypedDict):
-    """A node of the cluster that a host wants to join. addresses: link -> address."""
+    """A node of the cluster that a host wants to join.
+
+    addresses: link -> the node's address on that link.
+    """
 
     id: int
     name: str
@@ -54,7 +57,10 @@ class JoinNode(TypedDict):
 
 
 class JoinProblem(TypedDict):
-    """A reason why a host cannot join. forced: whether `--force` overrides it."""
+    """A reason why a host cannot join the cluster.
+
+    forced: whether `--force` overrides the problem.
+    """
 
     message: str
     forced: bool
@@ -78,7 +84,10 @@ class JoinCheck(TypedDict):
 
 
 class Joined(TypedDict):
-    """The files that a new node needs. authkey: the cluster key, in base64."""
+    """The files that a new node needs after joining the cluster.
+
+    authkey: the cluster key, in base64.
+    """
 
     nodeid: int
     config: str
@@ -88,7 +97,8 @@ class Joined(TypedDict):
 class TakenBack(TypedDict):
     """The result of canceling a join.
 
-    stays: True if the host already has its vote and remains a node; None if this node has no record of the join.
+    stays: True if the host remains in the cluster because it has already been given its vote. None if this node has no
+           record of the join.
     """
 
     name: str
@@ -96,11 +106,11 @@ class TakenBack(TypedDict):
 
 
 class WebIdentity(TypedDict):
-    """The web service's certificate and key, as PEM texts.
+    """The web service's certificate and key, in PEM format.
 
-    authority: the certificate of the cluster's certificate authority; None if the cluster has none.
-    own_certificate, own_key: the node's custom certificate and key, not validated. Both are absent if the node has no
-               custom certificate. A missing key is "".
+    authority: the cluster's CA certificate; None if the cluster has no CA.
+    own_certificate, own_key: the node's custom certificate and its key, which have not been validated. Both fields are
+               absent if the node has no custom certificate. If only the key is missing, `own_key` is "".
     """
 
     certificate: str
@@ -111,10 +121,10 @@ class WebIdentity(TypedDict):
 
 
 class LoggedIn(TypedDict):
-    """A session of the web interface.
+    """A new session of the web interface.
 
-    ticket:  proves the user's identity on every node.
-    expires: Unix time.
+    ticket:  the session ticket, which proves the user's identity on every node.
+    expires: when the ticket expires, as Unix time.
     totp:    True if the user has a second factor.
     """
 
@@ -126,13 +136,19 @@ class LoggedIn(TypedDict):
 
 
 class LoggedOut(TypedDict):
-    """The result of a logout. ended: False if the session had already ended."""
+    """The result of a logout.
+
+    ended: False if the session had already ended.
+    """
 
     ended: bool
 
 
 class WebLink(TypedDict):
-    """The secret of a one-time link. expires: Unix time."""
+    """The secret of a one-time login link.
+
+    expires: when the link expires, as Unix time.
+    """
 
     secret: str
     expires: float

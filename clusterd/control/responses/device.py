@@ -10,8 +10,9 @@ from typing_extensions import TypedDict  # pydantic requires this TypedDict befo
 class ArbiterRecord(TypedDict):
     """Identifies the record that the arbiter keeps on its disk about this cluster.
 
-    origin:    the ring in which the cluster's history began.
-    era, ring: a point in that history. In an even split, a partition gets the vote only if it has all later writes.
+    origin:    the id of the ring in which the cluster's write history began.
+    era, ring: a position in that history. If the cluster splits in half, the arbiter votes only for a partition that
+               has all writes made since that position.
     """
 
     origin: str
@@ -22,15 +23,16 @@ class ArbiterRecord(TypedDict):
 class WitnessInfo(TypedDict):
     """The arbiter's record of which nodes have the newest writes.
 
-    holders: the nodes with the newest writes, if only half of the nodes accepted the last writes; otherwise empty.
-    reason:  why the arbiter does not vote for this ring, as a key: no_holder, no_record, too_few, waiting, not_chosen,
-             disk_failed, restarted, not_configured or unknown; None if it votes.
-    wait_s:  seconds until the arbiter decides again by itself; 0.0 if it waits for an event.
-    can_write:  whether the arbiter's disk works. It must write to disk before it votes for half of the nodes.
+    holders:    the nodes that have the newest writes. Empty unless only half of the nodes accepted those writes.
+    reason:     why the arbiter does not vote for this ring; None if it does vote. One of no_holder, no_record, too_few,
+                waiting, not_chosen, disk_failed, restarted, not_configured or unknown.
+    wait_s:     seconds until the arbiter reevaluates its vote; 0.0 if it does so only after an event.
+    can_write:  whether the arbiter's disk works. The arbiter must write to disk before it votes for half of the nodes.
     has_record: whether the arbiter has a record of this cluster's history on disk. Without one, it never votes for
-                half of the nodes. This field and `can_write` are None if unknown, as with arbiters of version 0.3.0.
-    record:     identifies that record; None if there is none, or if it is unknown.
-    Older daemons omit the last three fields.
+                half of the nodes.
+    record:     identifies that record; None if there is no record.
+
+    The last three fields are None if unknown, for example with arbiters of version 0.3.0. Older daemons omit them.
     """
 
     holders: list[int]
@@ -42,20 +44,21 @@ class WitnessInfo(TypedDict):
 
 
 class QuorumDevice(TypedDict):
-    """The quorum device, as this node sees it.
+    """The state of the quorum device on this node.
 
-    host:         the arbiter's address; "" if none is configured, so that nobody casts the device's votes.
-    address:      the IP address at which this node is connected to it, or None. Older daemons omit it.
-    tie_breaker:  lowest, highest or a node id.
-    state:        off: no arbiter is configured. refused: the arbiter is reachable but does not accept this node.
+    host:         the arbiter's address; "" if no arbiter is configured to cast the device's votes.
+    address:      the arbiter's IP address in the current connection, or None. Older daemons omit this field.
+    tie_breaker:  `lowest`, `highest` or a node id.
+    state:        the connection state. `off` means that no arbiter is configured. `refused` means that the arbiter is
+                  reachable but does not accept this node.
     votes:        the device's votes.
-    casting:      whether the arbiter votes for this node's ring, and its votes count here.
+    casting:      whether the arbiter votes for this node's ring and this node counts those votes.
     since:        Unix time of the last change of `state`.
-    reason:       why there is no connection; "" if there is one.
-    arbiter:      clusterd, or corosync for an arbiter that keeps no record; None while there is no connection.
-    witness:      the arbiter's record; None if it has not reported one.
-    heartbeat_s:  seconds between heartbeats. The vote ends after 1.5 heartbeats without an answer.
-    round_trip_s: the round trip to the arbiter; None if it is not known.
+    reason:       why this node is not connected; "" if it is connected.
+    arbiter:      the type of arbiter: `clusterd`, or `corosync`, which keeps no record. None while disconnected.
+    witness:      the arbiter's record of the newest writes; None if the arbiter has not reported one.
+    heartbeat_s:  seconds between heartbeats. The vote expires after 1.5 intervals without an answer.
+    round_trip_s: the round-trip time to the arbiter; None if unknown.
     """
 
     host: str
@@ -92,6 +95,9 @@ class ArbiterPaths(TypedDict):
 
 
 class DeviceStatus(TypedDict):
-    """The state of the quorum device. qdevice: None if no quorum device is configured."""
+    """The state of the quorum device.
+
+    qdevice: None if no quorum device is configured.
+    """
 
     qdevice: QuorumDevice | None

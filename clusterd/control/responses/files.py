@@ -22,7 +22,10 @@ class Changed(TypedDict):
 
 
 class Files(TypedDict):
-    """Several files at one revision of the tree. missing: requested paths where no file exists."""
+    """Several files, all read at the same revision of the tree.
+
+    missing: the requested paths at which no file exists.
+    """
 
     revision: int
     files: list[FileData]
@@ -30,7 +33,10 @@ class Files(TypedDict):
 
 
 class Done(TypedDict):
-    """The result of a transaction. revision: the tree's revision after the transaction."""
+    """The result of a transaction.
+
+    revision: the tree's revision after the transaction.
+    """
 
     revision: int
     durable_on: list[int]
@@ -49,10 +55,10 @@ class Mark(TypedDict):
     """The state of this node's tree.
 
     node:    the node's name.
-    history: an id of the tree's history. Revisions are comparable only within one history.
+    history: identifies the tree's history. Revisions are comparable only within the same history.
     reason:  why the tree is not writable, or "".
-    level:   determines which operations the log may contain (see cfs/limits.py).
-    group:   id of the group whose members may read all files that are not private, or None.
+    level:   the store level, which determines the operations that the log may contain (see cfs/limits.py).
+    group:   the id of the Unix group whose members may read all files that are not private, or None.
     """
 
     node: str
@@ -108,7 +114,10 @@ class Listing(TypedDict):
 
 
 class Change(TypedDict):
-    """One change to the tree. to: the new path if `op` is mv, otherwise None."""
+    """One change to the tree.
+
+    to: the new path if `op` is mv, otherwise None.
+    """
 
     revision: int
     op: str  # put, mkdir, rm or mv
@@ -159,9 +168,9 @@ class PastEntry(TypedDict):
 
 
 class PastEntries(TypedDict):
-    """Entries as they were at an earlier revision.
+    """One page of tree entries as they were at an earlier revision.
 
-    after: to be passed in the request for the next page; None after the last one.
+    after: the value to pass when requesting the next page; None on the last page.
     """
 
     revision: int
@@ -170,13 +179,13 @@ class PastEntries(TypedDict):
 
 
 class SetAside(TypedDict):
-    """Quarantined data.
+    """An item of data that the node has quarantined.
 
-    revisions: the first and the last revision of a whole tree; [0, 0] for other data.
-    entries:   the number of entries in a tree, or of writes in a log tail.
-    kind:      tail (the last writes of a log), store (a whole tree) or damaged.
+    revisions: the first and last revision if the item is a whole tree; otherwise [0, 0].
+    entries:   the number of entries in a tree, or the number of writes in a log tail.
+    kind:      `tail` (the last writes of a log), `store` (a whole tree) or `damaged`.
     reason:    why the data was quarantined, in one sentence.
-    planned:   True if an operator gave the data up, for example by joining a cluster. Older daemons omit it.
+    planned:   True if an operator chose to discard the data, for example by joining a cluster. Older daemons omit it.
     """
 
     time: float
@@ -194,11 +203,11 @@ class Discarded(TypedDict):
 
 
 class QuarantinedEntry(TypedDict):
-    """A quarantined file, directory or removal.
+    """A file, directory or deletion in quarantined data.
 
-    type:     file, dir or removed.
+    type:     `file`, `dir` or `removed`.
     complete: whether the whole content is known.
-    present:  the state of the path in the current tree: missing, same or other.
+    present:  how the same path in the current tree compares: `missing`, `same` or `other`.
     """
 
     path: str
@@ -212,7 +221,7 @@ class QuarantinedEntry(TypedDict):
 
 
 class Quarantined(TypedDict):
-    """The files of a quarantined item, or the content of one of them."""
+    """The list of files in a quarantined item, or the content of one of those files."""
 
     id: str
     entries: list[QuarantinedEntry]

@@ -22,18 +22,21 @@ class ProbeTarget(TypedDict):
 
 
 class ProbeRow(TypedDict):
-    """A path's measurements, as seen from this host. Times are round-trip times in seconds. Losses range from 0 to 1.
+    """The measurements of one network path from this host.
 
-    local:          None if this host has no address on the link.
-    state:          measured; silent or refused if there was no answer; unmeasured if no probe was sent.
+    Times are round-trip times in seconds. Losses are fractions from 0 to 1.
+
+    local:          this host's address on the link; None if it has none.
+    state:          `measured`; `silent` or `refused` if there was no answer; `unmeasured` if no probe was sent.
     reason:         why the path was not measured; None if it was.
     sent, answered: the numbers of small packets sent and answered.
-    latency_s:      the median.
+    latency_s:      the median round-trip time.
     mtu_there:      the size of the largest IP packet that reached the peer.
     mtu_back:       the size of the largest IP packet that arrived from the peer.
     mtu_wanted:     the largest size tried: the local interface's MTU, or the configured limit if that is lower.
-    trains_there:   whether a batch of datagrams sent in one system call, like cluster data, reached the peer. Packet
-                    filters see such a batch as one long packet. None if unknown. Older versions omit this key.
+    trains_there:   whether a batch of datagrams sent in one system call reached the peer. Cluster data is sent this
+                    way, and packet filters see such a batch as one long packet. None if unknown. Older versions omit
+                    this key.
     trains_back:    the same for datagrams from the peer. Also None if the peer runs an older version.
     too_old:        present and True if the path was not measured because the peer's version is too old.
     """
@@ -81,7 +84,10 @@ class ProbesHeard(TypedDict):
 
 
 class Port(TypedDict):
-    """The address on which this node receives datagrams. local: for example `10.0.0.1:5405`."""
+    """The address at which this node receives datagrams on one link.
+
+    local: the address and port, for example `10.0.0.1:5405`.
+    """
 
     link: int
     local: str

@@ -1,4 +1,4 @@
-"""Defines the response about programs for corosync and pmxcfs. The rules of status.py also apply here."""
+"""Defines the response that lists corosync and pmxcfs client programs, as part of the API contract (see status.py)."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ class ConnectedProgram(TypedDict):
 class RefusedProgram(TypedDict):
     """A program that was refused or disconnected.
 
-    reason:  `outcome`, `cause` and `fix` in one sentence. Older daemons omit those three fields.
-    outcome: refused or disconnected.
+    reason:  one sentence that combines `outcome`, `cause` and `fix`. Older daemons omit those three fields.
+    outcome: `refused` or `disconnected`.
     cause:   why the program was refused or disconnected.
-    fix:     the command that admits the program; None if there is none.
-    time:    Unix time.
+    fix:     the command that grants the program access; None if there is no such command.
+    time:    when it happened, as Unix time.
     """
 
     service: str
@@ -48,9 +48,9 @@ class RefusedProgram(TypedDict):
 
 
 class Programs(TypedDict):
-    """The programs written for corosync or pmxcfs that use this daemon or were refused.
+    """The programs written for corosync or pmxcfs that are connected to this daemon or were refused by it.
 
-    connected: in the order in which they connected.
+    connected: the open connections, oldest first.
     refused:   the latest refusals, oldest first.
     """
 

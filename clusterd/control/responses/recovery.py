@@ -10,12 +10,12 @@ from typing_extensions import TypedDict
 class Copy(TypedDict):
     """One member's copy of the tree.
 
-    reliable:   false if another member's copy has to replace this one.
-    same:       whether the tree is identical to this node's.
+    reliable:   False if this copy must be replaced with another member's.
+    same:       whether the copy is identical to this node's tree.
     last_write: Unix time of the last write, by the writer's clock. None if the copy has writes that this node lacks.
-    unsettled:  number of writes from before a restart that follow the copy's revision in the log. They become valid if
-                this copy is chosen. None if unknown.
-    partial:    whether the copy is damaged so badly that its tree lacks files.
+    unsettled:  the number of logged writes beyond the copy's revision, left over from before a restart. They take
+                effect if this copy is chosen. None if unknown.
+    partial:    whether the copy is so badly damaged that files are missing.
     """
 
     id: int
@@ -52,16 +52,18 @@ class Missing(TypedDict):
 class Recovery(TypedDict):
     """The state of a cluster without a majority, as far as this node knows.
 
-    needed:      true if no majority is present, if no majority holds the tree, or if two histories conflict.
-    alarm:       whether two histories conflict.
+    needed:      whether a recovery is needed: no majority is present, no majority has the tree, or two histories
+                 conflict.
+    alarm:       whether two histories of the tree conflict.
     reason:      why the store refuses writes; None if it accepts them.
-    removed:     nodes that are no longer configured but still count toward the tree's majority until a recovery.
-    gone:        nodes that held the tree but are missing, have been removed, or no longer hold it.
-    arbiter:     connected: it will record the recovery. lost: it cannot, and will be removed. None: not set up.
-    removes_arbiter: whether the arbiter will be removed: it is lost, or its votes prevent the removal of the nodes.
+    removed:     nodes that are no longer configured, but count toward the tree's majority until the next recovery.
+    gone:        nodes that used to have the tree but are now missing, removed, or without their copy.
+    arbiter:     `connected` if the arbiter will record the recovery. `lost` if it cannot, in which case it will be
+                 removed. None if no arbiter is set up.
+    removes_arbiter: whether the recovery will remove the arbiter, because it is lost or its votes block node removal.
     may_be_lost: whether the nodes in `gone` may have acknowledged writes that no other node has.
     refused:     why this node's copy currently cannot be chosen; None if it can.
-    loss:        what this node's copy may lack because it is damaged; None if it is not.
+    loss:        what may be missing from this node's copy because of damage; None if the copy is intact.
     """
 
     time: float
@@ -95,9 +97,9 @@ class Step(TypedDict):
 class Recovered(TypedDict):
     """The result of a recovery.
 
-    done:      completed steps, in order.
-    loss:      what the recovered copy may lack because it was damaged; None if it was not.
-    remaining: steps that failed, with the reason, and steps that were not attempted.
+    done:      the completed steps, in order.
+    loss:      what may be missing from the recovered copy because of damage; None if the copy was intact.
+    remaining: the steps that failed, each with its reason, and the steps that were not attempted.
     """
 
     done: list[Step]

@@ -22,11 +22,11 @@ class Votes(TypedDict):
 
 
 class Quorum(TypedDict):
-    """A quorum verdict.
+    """This node's quorum verdict, and the reason for it.
 
     flags:   the active votequorum flags, in votequorum's order.
-    reason:  the reason for the verdict, in one sentence.
-    lease_s: seconds for which the verdict remains valid.
+    reason:  why the node is or is not quorate, in one sentence.
+    lease_s: seconds for which this result remains valid.
     """
 
     time: float
@@ -43,17 +43,17 @@ class Quorum(TypedDict):
 class Node(TypedDict):
     """A configured node, whether or not it is a member.
 
-    lag:        number of messages that a member may not have received yet; None for a node that is not a member.
-    held_until: Unix time at which a node that keeps failing may rejoin if it stays reachable; otherwise None.
-    reason:     why a node may not rejoin yet; otherwise None.
-
-    level:      the highest store level (cfs/limits.py) that a member supports; None if unknown.
-    qdevice:    the column `Qdevice` of corosync-quorumtool, such as A,V,NMW; None if no quorum device is configured or
+    lag:        the number of messages that the node may not have received yet; None if it is not a member.
+    held_until: for a node that is kept out after repeated failures, the Unix time at which it may rejoin. It must stay
+                reachable until then. None for other nodes.
+    reason:     why the node may not rejoin yet; None if it is not being kept out.
+    level:      the highest store level (cfs/limits.py) that the member supports; None if unknown.
+    qdevice:    the `Qdevice` column of corosync-quorumtool, such as A,V,NMW; None if no quorum device is configured or
                 the node is not a member.
-    gives_way:  why a running node stays outside the ring: `disk_failed`, or `disk_recovering` until its disk has worked
-                for long enough; otherwise None.
+    gives_way:  why a running node stays outside the ring, or None. The value is `disk_failed`, or `disk_recovering` if
+                the disk works again but has not done so for long enough.
 
-    Older daemons omit the last five.
+    Older daemons omit the last five fields.
     """
 
     id: int
@@ -83,19 +83,22 @@ class NodeInfo(TypedDict):
 
 
 class RemovedInfo(TypedDict):
-    """The removal of this node from its cluster. by: the name of the node that carried out the removal."""
+    """The removal of this node from its cluster.
+
+    by: the name of the node that carried out the removal.
+    """
 
     time: float
     by: str
 
 
 class Trial(TypedDict):
-    """A configuration change that not all nodes have confirmed yet.
+    """A configuration change that has not yet been confirmed by all nodes.
 
     until:   Unix time by which all nodes must confirm the change. Otherwise, it is rolled back.
     missing: one sentence for each missing confirmation.
-    changed: the settings that the change affects; empty if this node has restarted since. Older daemons omit it.
-    stays:   present if the change works on all nodes and waits only for a disk write. It is then never rolled back.
+    changed: the settings that the change affects; empty if this node has since restarted. Older daemons omit it.
+    stays:   present if the change works on all nodes and only a disk write is pending. It will not be rolled back.
     """
 
     until: float
@@ -105,7 +108,7 @@ class Trial(TypedDict):
 
 
 class LastTrial(TypedDict):
-    """The outcome of the last unconfirmed change.
+    """The outcome of the most recent configuration change that required confirmation.
 
     time:      Unix time at which the change was confirmed or rolled back.
     confirmed: False if another configuration is active instead, normally the previous one.
@@ -123,14 +126,13 @@ class LastTrial(TypedDict):
 class ClusterInfo(TypedDict):
     """This node's cluster. Older daemons omit the optional fields.
 
-    standalone: true if this host is not in a cluster.
-    removed:    the removal of this node from the cluster; None if it has not been removed, or if no other node has
-                reported the removal.
-    trial:      the unconfirmed change; None if there is none.
-    last_trial: the outcome of the last one; None if this node has seen none since it started.
+    standalone: True if this host is not in a cluster.
+    removed:    details of this node's removal from the cluster; None unless another node has reported such a removal.
+    trial:      the configuration change that awaits confirmation; None if there is none.
+    last_trial: the outcome of the last such change; None if there has been none since this node started.
     firewall:   whether the nodes open their firewalls for each other.
     terminal:   whether administrators can open terminals on the nodes in the web interface.
-    fencing:    the programs connected to any member that can fence nodes, such as Pacemaker.
+    fencing:    the fencing programs, such as Pacemaker, that are connected to any member.
     """
 
     name: str
@@ -174,16 +176,17 @@ class Verification(TypedDict):
 
 
 class StoreInfo(TypedDict):
-    """This node's store.
+    """The state of this node's copy of the replicated files.
 
-    state:        synced, syncing, damaged or disk_error.
-    reason:       why writes are refused; "" if they are not.
-    kind:         the kind of the open epoch: majority, narrow or forced.
-    held_only_by: the nodes that have the writes of a narrow or forced epoch.
-    received:     bytes received so far in a state transfer; None if there is none.
+    state:        `synced`, `syncing`, `damaged` or `disk_error`.
+    reason:       why writes are refused; "" if they are accepted.
+    kind:         how the store's current epoch began. `majority`: with a majority of the nodes that hold the data.
+                  `narrow`: with quorum, but without that majority. `forced`: in local mode.
+    held_only_by: the nodes that have the writes made in a narrow or forced epoch.
+    received:     bytes received so far in a state transfer; None if no transfer is running.
     alarm:        whether two histories conflict and an operator must choose one.
     level:        the store level in use (cfs/limits.py). Older daemons omit it.
-    verified:     the last result of reading the store back; None if there is none yet.
+    verified:     the result of the last check of the store's files on disk; None if they have not been checked yet.
     """
 
     state: str
@@ -236,14 +239,16 @@ class Culprit(TypedDict):
 
 
 class LoopInfo(TypedDict):
-    """Event loop delays since the daemon started. Durations are totals, except `limit_s` and `*longest_s`.
+    """Statistics on event loop delays since the daemon started.
 
-    held:        callbacks that blocked the loop for more than limit_s. `culprits` lists the worst of them.
-    not_run:     callbacks during which this process could not run for more than limit_s, because of other programs,
-                 SIGSTOP or the hypervisor.
+    Durations are totals, except `limit_s` and `*longest_s`. Only delays longer than `limit_s` are counted in `held`,
+    `not_run` and `late`.
+
+    held:        how often a callback blocked the loop. `culprits` lists the worst cases.
+    not_run:     how often other programs, SIGSTOP or the hypervisor kept this process from running during a callback.
     waited_s:    time during which the process was ready to run but had to wait for a CPU.
-    late:        how often the ring's timer was more than limit_s late, for any reason.
-    collections: runs of the garbage collector, in all threads.
+    late:        how often the ring's timer fired late, for any reason.
+    collections: the number of garbage collector runs, in all threads.
     """
 
     limit_s: float
@@ -269,10 +274,10 @@ class Problem(TypedDict):
     text:  one sentence without a period.
     fix:   the command or action that helps; None if there is none.
     check: the `clusterctl doctor` check that reports the problem.
-    code:  the kind of problem, for programs. Texts change between versions; codes do not.
+    code:  a machine-readable code for the kind of problem. Texts change between versions; codes do not.
     since: Unix time at which the problem began.
     guest: the guest that has the problem, if any.
-    cause: the end of `text`, if several nodes can share it; their problems are then listed as one.
+    cause: the last part of `text`, present if several nodes can have the same cause. Their problems are then merged.
     """
 
     severity: Literal["error", "warning"]
@@ -287,7 +292,7 @@ class Problem(TypedDict):
 
 
 class MayFail(TypedDict):
-    """The machines of which any single one can lose power without stopping writes.
+    """The machines of which any one can fail without stopping the cluster from accepting writes.
 
     nodes:   the ids of the online nodes for which this is true.
     arbiter: whether this is true for the arbiter; None if there is no arbiter.
@@ -298,11 +303,11 @@ class MayFail(TypedDict):
 
 
 class ToleranceInfo(TypedDict):
-    """The number of failures that the cluster can survive without stopping writes.
+    """The number of failures that the cluster can survive while still accepting writes.
 
-    count:    how many nodes may fail at once, in any combination. An arbiter that votes counts as one of them.
+    count:    how many nodes can fail at once, in any combination. A voting arbiter counts as a node.
     obstacle: what limits `count`: `votes`, or another key from clusterd/node/tolerance.py.
-    concerns: the ids of the nodes that cause this limit, if particular nodes do.
+    concerns: the ids of the nodes that cause this limit, if it is due to specific nodes.
     """
 
     count: int
@@ -397,10 +402,15 @@ class PastEvents(TypedDict):
 
 
 class GroupChange(TypedDict):
-    """A membership change in a closed process group. members: the members after the change, each as (node, pid).
+    """A membership change in a closed process group.
 
-    The last field of `joined` and `left` is the reason: join, leave, procdown (the process has ended or was too slow),
-    nodedown (its node is unreachable) or nodeup (it was a member when its node joined).
+    members:      the members after the change, each as (node, pid).
+    joined, left: the processes that joined or left, each as (node, pid, reason).
+
+    The reason is `join`, `leave` or one of these:
+    procdown: the process exited or was too slow.
+    nodedown: the process's node is unreachable.
+    nodeup:   the process was already in the group when its node joined the cluster.
     """
 
     members: list[tuple[int, int]]
@@ -409,10 +419,10 @@ class GroupChange(TypedDict):
 
 
 class GroupEvent(TypedDict):
-    """A group event. All members receive the same messages and changes in the same order.
+    """An event in a process group. All members receive the same messages and membership changes in the same order.
 
-    messages: rows of (node, pid, data), all ordered before `change`. Clients receive each row as a list.
-    change:   None if the event consists only of messages.
+    messages: the messages that precede `change`, each as (node, pid, data). Clients receive each one as a list.
+    change:   the membership change; None if the event consists only of messages.
     """
 
     messages: list[tuple[int, int, bytes]]
@@ -420,7 +430,10 @@ class GroupEvent(TypedDict):
 
 
 class Sent(TypedDict):
-    """The result of sending to a group. sent: the number of messages that the ring has accepted."""
+    """The result of sending messages to a process group.
+
+    sent: the number of messages that the ring has accepted.
+    """
 
     sent: int
 
@@ -428,8 +441,8 @@ class Sent(TypedDict):
 class StatusValue(TypedDict):
     """A node's status value.
 
-    version: increases with each change to any of the node's values; comparable only until this daemon restarts. 0 for
-             metrics.
+    version: a counter that increases whenever any of the node's values changes. Versions cannot be compared across
+             restarts of this daemon. It is 0 for metrics.
     time:    when this node received the value.
     """
 
@@ -523,7 +536,10 @@ class LeasePlace(TypedDict):
 
 
 class LeaseRow(TypedDict):
-    """A held lease. waiting: clients, in the order in which they will receive the lease."""
+    """A lease that is currently held.
+
+    waiting: the waiting clients, in the order in which they will receive the lease.
+    """
 
     name: str
     holder: LeasePlace
@@ -531,7 +547,10 @@ class LeaseRow(TypedDict):
 
 
 class LeaseReleased(TypedDict):
-    """The lease as it was before its release. holder: None if this operation had already been carried out."""
+    """The state of a lease just before it was released.
+
+    holder: the previous holder; None if this release request had already been carried out.
+    """
 
     name: str
     holder: LeasePlace | None
@@ -559,7 +578,10 @@ class LeaseEvent(TypedDict, total=False):
 
 
 class Pong(TypedDict):
-    """The response to a ping. log_index: operations first proposed after this response get higher log indexes."""
+    """The response to a ping.
+
+    log_index: the current position in the replicated log. New operations get a higher index.
+    """
 
     contract: int
     version: str

@@ -24,9 +24,9 @@ _OURS = tuple(f"{_ROOT}{package}/" for package in ("clusterd", "cfs", "quorum", 
 
 @dataclass(slots=True)
 class Culprit:
-    """A function that blocked the loop. All durations are in seconds.
+    """A function that blocked the event loop. All durations are in seconds.
 
-    where:    the callback or the task, or the line that was running and its callers.
+    where:    names the callback or task. Alternatively, it shows the line that was running and its call stack.
     times:    number of times the function blocked the loop.
     computed: the part of `total` during which the loop's thread was running on a CPU.
     """
@@ -45,7 +45,10 @@ class Culprit:
 
 
 class Culprits:
-    """Counts the functions that blocked the loop: the worst MAX_CULPRITS separately, the others together."""
+    """Keeps statistics on the functions that blocked the event loop.
+
+    The worst MAX_CULPRITS functions each have their own entry. All others share one entry.
+    """
 
     def __init__(self) -> None:
         self._by_key: dict[object, Culprit] = {}
@@ -53,9 +56,10 @@ class Culprits:
         self._logged = 0
 
     def add(self, key: object, where: str, seconds: float, computed: float) -> bool:
-        """Record that a function blocked the loop.
+        """Record that a function blocked the event loop.
 
-        Return True if this must be logged. Only new functions are logged, up to MAX_CULPRITS in total.
+        Return True if the caller should log the incident. That is the case only when a function is newly added to the
+        table, and at most MAX_CULPRITS times in total.
         """
         known = self._by_key.get(key)
         new = known is None and self._make_room(seconds)
@@ -66,7 +70,11 @@ class Culprits:
         return new and self._logged <= MAX_CULPRITS
 
     def _make_room(self, seconds: float) -> bool:
-        """Make room for a function that took `seconds`. Return False if MAX_CULPRITS others took at least as long."""
+        """Make room in the statistics table for a function that blocked the event loop for `seconds`.
+
+        If the table is full, evict the entry whose longest blocking time is the shortest. Return False instead if all
+        MAX_CULPRITS entries have blocked the loop for at least `seconds`.
+        """
         if len(self._by_key) < MAX_CULPRITS:
             return True
         key, least = min(self._by_key.items(), key=lambda item: item[1].longest)
@@ -83,7 +91,10 @@ class Culprits:
 
 
 def stack_of(frame: FrameType | None, until: CodeType | None) -> Stack:
-    """Return the frames from `frame` outward, up to but not including the one that runs `until`."""
+    """Return the call stack that ends at `frame`, outermost call first.
+
+    until: a code object at which to cut off the stack. Its frame and all its callers are omitted.
+    """
     found = []
     while frame is not None and frame.f_code is not until:
         found.append((frame.f_code, frame.f_lineno))
@@ -113,18 +124,18 @@ def busy_threads() -> list[Stack]:
 
 
 def describe_thread(stack: Stack) -> tuple[object, str]:
-    """Return the key and text for another thread that the loop had to wait for."""
+    """Return the statistics key and a description for a thread that blocked the loop by holding the GIL."""
     key, where = describe_stack(stack)
     return ("thread", key), f"another thread that held the interpreter lock: {where}"
 
 
 def describe_collector(generation: int) -> tuple[object, str]:
-    """Return the key and text for a garbage collector pause."""
+    """Return the statistics key and a description for a garbage collector pause."""
     return f"gc {generation}", f"the garbage collector, generation {generation}"
 
 
 def _file(path: str) -> str:
-    """Return the last part of a path. pathlib would take longer than the rest of the analysis."""
+    """Return the file name in a path. This avoids pathlib, which is too slow here."""
     return path[path.rfind("/") + 1 :]
 
 

@@ -15,9 +15,10 @@ _Ts = TypeVarTuple("_Ts")
 
 
 class WatchedLoop(uvloop.Loop):
-    """A loop that watches callbacks, timers, readers, writers, task steps (which use call_soon) and Unix servers.
+    """An event loop that times its callbacks through a LoopWatch.
 
-    call_at is not overridden, because it uses call_later.
+    This covers timers, readers, writers and Unix servers. Task steps are covered because they use call_soon.
+    call_at needs no override, because it uses call_later.
     """
 
     def __init__(self, watch: LoopWatch) -> None:
@@ -53,7 +54,7 @@ class WatchedLoop(uvloop.Loop):
 
 
 class _Watched(asyncio.Protocol):
-    """Wraps a protocol, so that its methods also run through the watch."""
+    """Wraps an asyncio protocol, so that LoopWatch also times its callbacks."""
 
     __slots__ = ("_protocol", "_run")
 

@@ -36,7 +36,10 @@ _SHOWN = 8  # number of functions reported in the status
 
 
 class LoopWatch:
-    """Watches the main thread's loop, because Python handles signals only in that thread. Inactive until `start`."""
+    """Times the callbacks of the event loop, from the call to `start` onward.
+
+    The loop must run in the main thread, because Python handles signals only there.
+    """
 
     def __init__(
         self, log: Log, clock: Callable[[], float] = time.monotonic, thread: ThreadClock | None = None
@@ -59,7 +62,7 @@ class LoopWatch:
         self._late, self._latest = 0, 0.0
 
     def start(self, on_work: Callable[[float], None] = lambda seconds: None) -> None:
-        """Start watching. Uses SIGCONT.
+        """Start timing callbacks, and install a SIGCONT handler to detect when the process was suspended.
 
         on_work: called with the duration of each callback.
         """
@@ -114,14 +117,17 @@ class LoopWatch:
         self._blame(*culprit, held, min(held, did.ran))
 
     def _find_culprit(self, callback: Callable[..., Any], computing: bool) -> tuple[object, str]:
-        """Return the key and text for a slow callback. computing: False if it slept for most of the time."""
+        """Return the statistics key and a description for a slow callback.
+
+        computing: False if the callback spent most of its time sleeping.
+        """
         return describe_callback(callback)
 
     def on_late_timer(self, seconds: float) -> None:
-        """Record that the ring's timer was `seconds` late. Called from that timer's callback.
+        """Record that the ring's timer fired `seconds` late. Called from that timer's callback.
 
-        The loop may have been busy, with one callback or with many. If the loop was sleeping, either this process was
-        not running, or another of its threads held the interpreter lock.
+        There are three possible causes. The loop was busy with one or more callbacks, this process was not running,
+        or another of its threads held the GIL.
         """
         self._late += 1
         self._latest = max(self._latest, seconds)

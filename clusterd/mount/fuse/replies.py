@@ -1,9 +1,10 @@
 """Encodes replies and notifications of the FUSE protocol. wire.py decodes the requests.
 
 Source: include/uapi/linux/fuse.h, protocol 7.28 (Linux 4.20) and later. Integers are in the machine's byte order.
-A reply consists of length u32, negative error number i32, the request's unique u64 and, unless there is an error, the
-body. Arguments whose names end in `valid` say for how many seconds the kernel may cache a value. Numbers outside the
-range of their field raise struct.error.
+
+A reply starts with its length (u32), the negated error number (i32) and the request's id, `unique` (u64). The body
+follows unless there is an error. Arguments whose names end in `valid` specify how many seconds the kernel may cache a
+value. A number that does not fit its field raises struct.error.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ Reply = bytes | tuple[bytes, bytes | memoryview]
 
 @dataclass(slots=True)
 class Notification:
-    """An unsolicited message to the kernel about `node`.
+    """An unsolicited message to the kernel about a FUSE node.
 
-    waits: True if the kernel may first wait for a reply from this process (see KernelConnection.notify).
+    waits: True if sending it may block until this process has answered a request (see KernelConnection.notify).
     """
 
     node: int
@@ -122,7 +123,7 @@ class Attributes:
 def error(unique: int, errno: int) -> bytes:
     """Return the reply to a failed request.
 
-    errno: positive.
+    errno: the error number, which must be positive.
     """
     return _HEAD.pack(_HEAD.size, -errno, unique)
 
@@ -133,9 +134,10 @@ def empty(unique: int) -> bytes:
 
 
 def entry(unique: int, node: int, found: Attributes, entry_valid: float, attribute_valid: float) -> bytes:
-    """Return a reply that assigns a node to a name.
+    """Return the reply to a lookup, which maps a name to a FUSE node.
 
-    The reply counts as one lookup of the node until the kernel sends a Forget. Node numbers must never be reused.
+    Each such reply gives the kernel one reference to the node, which it later drops with a Forget request. Node numbers
+    must never be reused.
     """
     return _reply(unique, _entry(node, found, entry_valid, attribute_valid))
 
@@ -161,7 +163,7 @@ def created(
     handle: int,
     flags: int = 0,
 ) -> bytes:
-    """Return the reply to Create, which combines `entry` and `opened`."""
+    """Return the reply to a Create request. Its body is that of an `entry` reply, then that of an `opened` reply."""
     return _reply(unique, _entry(node, found, entry_valid, attribute_valid) + _OPENED.pack(handle, flags))
 
 
@@ -182,7 +184,7 @@ def written(unique: int, size: int) -> bytes:
 
 
 def xattr_size(unique: int, size: int) -> bytes:
-    """Return the reply to a GetXattr or ListXattr with size 0."""
+    """Return the reply to a GetXattr or ListXattr request that asks only for the size of the data."""
     return _reply(unique, _SIZE.pack(size))
 
 
@@ -196,7 +198,7 @@ def statfs(unique: int, blocks: int, free: int, files: int, files_free: int, blo
 
 
 def initialized(unique: int, features: Feature, minor: int = MINOR, max_readahead: int = MAX_WRITE) -> bytes:
-    """Return the reply that ends the negotiation. From then on, `minor` and `features` apply."""
+    """Return the reply to the Initialize request, which sets the connection's minor protocol version and features."""
     waiting = 64  # background requests (readahead, Forget) allowed before the kernel throttles them
     pages = MAX_WRITE // _PAGE
     body = _INIT.pack(MAJOR, minor, max_readahead, features, waiting, waiting * 3 // 4, MAX_WRITE, 1, pages, 0)
@@ -223,11 +225,11 @@ class DirectoryPage:
         entry_valid: float = 0.0,
         attribute_valid: float = 0.0,
     ) -> bool:
-        """Add an entry. Return False if it does not fit and must start the next page.
+        """Add a directory entry to the page. Return False if it does not fit and must start the next page.
 
-        offset:          position after this entry, never 0.
-        node:            sent only with `plus`, where it counts as a lookup; 0 for `.`, `..` and entries that the kernel
-                         does not need yet.
+        offset:          the position after this entry; never 0.
+        node:            the entry's FUSE node. It is sent only in READDIRPLUS replies, where it counts as a lookup.
+                         Use 0 for `.`, `..` and entries that the kernel does not need yet.
         entry_valid:     seconds for which the name may be cached.
         attribute_valid: seconds for which the attributes may be cached.
         """
@@ -237,7 +239,7 @@ class DirectoryPage:
         return self._append(looked_up + _named(name, offset, found.ino, found.mode))
 
     def add_name(self, name: bytes, offset: int, inode: int, mode: int) -> bool:
-        """Add an entry to a page without `plus`. Only the file type in `mode` is sent."""
+        """Add an entry to a plain READDIR reply (not READDIRPLUS). Only the file type in `mode` is sent."""
         return self._append(_named(name, offset, inode, mode))
 
     def _append(self, entry: bytes) -> bool:
@@ -252,7 +254,10 @@ class DirectoryPage:
         return _reply(unique, self.content())
 
     def content(self) -> bytes:
-        """Return the encoded entries, which can be cached and sent again with the function `content`."""
+        """Return the encoded entries without a header.
+
+        They can be cached, and turned into a reply later with the module-level function `content`.
+        """
         return b"".join(self._parts)
 
 

@@ -29,7 +29,8 @@ class Forget:
 class GetAttributes:
     """Queries the attributes of a node.
 
-    handle: the open file, if the kernel needs its size to continue an operation. None otherwise, even for fstat(2).
+    handle: the open file, if the kernel needs the file's size in the middle of an operation. In all other cases,
+            including fstat(2), it is None.
     """
 
     handle: int | None
@@ -141,8 +142,8 @@ class Read:
 class Write:
     """Writes to an open file.
 
-    offset: with O_APPEND, the end of the file according to the kernel.
-    flags:  of the open file, as in open(2).
+    offset: the position to write at. With O_APPEND, this is the end of the file according to the kernel.
+    flags:  the flags of the open file, as in open(2).
     """
 
     handle: int
@@ -365,11 +366,11 @@ Body = (
 
 @dataclass(slots=True)
 class Request:
-    """A request with its header.
+    """A FUSE request with its header.
 
-    unique:        the request's number, repeated in the reply.
-    node:          the file or directory to act on, or the directory that contains the name in the request.
-    uid, gid, pid: of the calling thread, or 0 for the kernel's own requests.
+    unique:        the request's id, which the reply must repeat.
+    node:          the file or directory to act on. If the request has a name, this is the parent directory.
+    uid, gid, pid: the ids of the calling thread, or 0 for the kernel's own requests.
     """
 
     unique: int

@@ -3,11 +3,14 @@
 Source: include/uapi/linux/fuse.h, protocol 7.28 (Linux 4.20) and later. Integers are in the machine's byte order.
 
 libfuse and its Python binding are not used. The binding cannot refuse POSIX locks, so they would silently apply to one
-node only. It also uses the kernel's node number as the inode number, and needs a compiler. The protocol is a stable
+host only. It also uses the kernel's node number as the inode number, and needs a compiler. The protocol is a stable
 kernel interface, and a codec without I/O also runs in the simulator.
 
-A request consists of length u32, opcode u32, unique u64, node u64, uid u32, gid u32, pid u32, length of extensions in
-units of 8 bytes u16, padding u16; then numbers; then names, each terminated by a NUL byte.
+A request has three sections:
+- The header: length u32, opcode u32, unique u64, node u64, uid u32, gid u32, pid u32, extension length u16 (in units
+  of 8 bytes), padding u16.
+- The numeric arguments.
+- The names, each terminated by a NUL byte.
 """
 
 from __future__ import annotations
@@ -75,7 +78,10 @@ _Decoder = Callable[[memoryview], Body]
 
 
 def decode(data: bytes | memoryview) -> Request:
-    """Decode one request, as returned by a single read of /dev/fuse. Keeps no reference to `data`. Raises WireError."""
+    """Decode one request, as returned by a single read of /dev/fuse.
+
+    The result keeps no reference to `data`. Raises WireError if the request is malformed.
+    """
     view = memoryview(data)
     if len(view) < HEAD.size:
         raise WireError(f"request: {len(view)} bytes, expected at least {HEAD.size}")
@@ -98,13 +104,16 @@ def decode(data: bytes | memoryview) -> Request:
 
 
 def _numbers(layout: str, made: Callable[..., Body]) -> _Decoder:
-    """Return a decoder for a body of numbers, which it passes to `made` in the same order."""
+    """Return a decoder for a request body that has only numbers. The decoder passes them to the constructor `made`."""
     unpack = struct.Struct("=" + layout).unpack
     return lambda rest: made(*unpack(rest))
 
 
 def _named(layout: str, made: Callable[..., Body], count: int = 1) -> _Decoder:
-    """Return a decoder for numbers followed by `count` names. The decoder calls `made` with the names first."""
+    """Return a decoder for a request body that has numbers followed by `count` names.
+
+    The decoder passes the names, then the numbers, to the constructor `made`.
+    """
     head = struct.Struct("=" + layout)
     return lambda rest: made(*_names(rest[head.size :], count), *head.unpack_from(rest))
 
@@ -130,7 +139,7 @@ def _get_attributes(rest: memoryview) -> GetAttributes:
 
 
 def _set_attributes(rest: memoryview) -> SetAttributes:
-    """Decode the fields whose bits are set in `valid`."""
+    """Decode a SETATTR request. Fields that its `valid` bitmask does not select are set to None."""
     valid, handle, size, atime, mtime, atime_ns, mtime_ns, mode, uid, gid = _SETATTR.unpack(rest)
     return SetAttributes(
         handle=handle if valid & 1 << 6 else None,
@@ -171,7 +180,7 @@ def _write(rest: memoryview) -> Write:
 
 
 def _set_xattr(rest: memoryview) -> SetXattr:
-    """Decode only the name. The value after it may contain any bytes."""
+    """Decode a SETXATTR request. Only the attribute's name is decoded, not the arbitrary bytes of its value."""
     name, end, _ = bytes(rest[8:]).partition(b"\0")
     if not name or not end:
         raise WireError("setxattr: no name")

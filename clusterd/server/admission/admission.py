@@ -1,9 +1,9 @@
 """Admits joining hosts: authenticates them, checks them, and adds them to the configuration.
 
-    1. The host is checked. A record of its join is written to the tree, and its token is removed.
+    1. The host is checked. A join record is written to the tree, and the host's join token is removed.
     2. The host is added to the configuration, with 0 votes.
-    3. The host starts its daemon, becomes a member and receives the tree.
-    4. The host requests its vote. The resulting configuration change makes it a node.
+    3. The host starts its daemon, becomes a ring member and receives the tree.
+    4. The host requests its vote. The resulting configuration change makes it a full node.
 
 The join succeeds when the host gets its vote. Configuration changes are ordered, so the host and the cluster always
 agree on whether the join succeeded.
@@ -12,8 +12,12 @@ A host without a vote does not affect quorum. A failed join is therefore harmles
 host has no vote after JOIN_DEADLINE, the lowest-numbered member removes it. This works even if the host, its join
 command or the member that admitted the host has failed.
 
-The record of a join is the JSON file `priv/joining/NAME`: {"identity": hex, "nodeid", "ticket": digest of the ticket
-that cancels the join, "token": path and content of the token's file, or null}.
+The join record is the JSON file `priv/joining/NAME`, with these fields:
+
+    identity: the host's identity, in hex.
+    nodeid:   the host's node id.
+    ticket:   the digest of the secret with which the host can cancel its join.
+    token:    the path and content of the join token's file, or null.
 """
 
 from __future__ import annotations
@@ -134,7 +138,7 @@ class Admission:
         self._revoked_until = 0  # tokens up to this revision were known to a node that has been removed
 
     def on_config_applied(self) -> None:
-        """Revoke all join tokens at once if a node has been removed. The token files are deleted slightly later."""
+        """Revoke all join tokens immediately if a node has been removed. Their files are deleted shortly after."""
         before, self._voters = self._voters, self._find_voters()
         if before - self._cluster.config.transport.nodes.keys():
             self._revoked_until = self._cluster.revision
@@ -149,7 +153,7 @@ class Admission:
 
         address: the address from which the host connected.
         code:    the TOTP code of `admin`, if the secret is the cluster's password.
-        Raises NotAdmitted, NoQuorum.
+        Raises NotAdmitted if authentication fails, and NoQuorum if this node has no quorum.
         """
         await self._authenticate(address, secret, code, host.name)
         self._check_quorum()
@@ -176,9 +180,9 @@ class Admission:
         }
 
     async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes:
-        """Have every member measure its paths to the host.
+        """Ask every member to measure its network paths to the joining host.
 
-        probe: the secret that probes to the host must contain. The host answers on the cluster's ports.
+        probe: the secret that probe packets must contain. The host answers these packets on the cluster's ports.
         Raises NotAdmitted.
         """
         await self._authenticate(address, secret, code, host.name)
@@ -200,11 +204,13 @@ class Admission:
         force: bool = False,
         code: str = "",
     ) -> Joined:
-        """Add the host to the configuration, and return the files that it needs.
+        """Add the joining host to the configuration, and return the files that it needs.
 
-        ticket: a secret chosen by the host, which can use it to cancel its join even if it has received no answer.
-        by:     the user on the host, as reported by the host.
-        Raises NotAdmitted, Busy, Refused with all problems, and the errors of a configuration change. After any error
+        ticket: a secret chosen by the host. With it, the host can cancel its join even if it has received no answer.
+        by:     the name of the user on the joining host, as reported by that host.
+
+        Raises NotAdmitted if authentication fails, and Busy if another host is joining. Raises Refused, listing all
+        problems, if the host fails the checks. Errors from the configuration change are passed on. After any error
         except OutcomeUnknown, the configuration is unchanged.
         """
         token = await self._authenticate(address, secret, code, host.name)
@@ -249,7 +255,7 @@ class Admission:
         }
 
     def _check_vote(self, entry: NodeEntry) -> None:
-        """Raise Refused if the cluster would reject the next configuration change needed to give the host its vote."""
+        """Raise Refused if the cluster would reject a configuration change needed to give the joining host a vote."""
         text = self._cluster.config.text
         if not device_section.device_votes(ConfigDraft(text)):
             voting = amend.next_version(text, lambda draft: amend.add_node(draft, entry._replace(votes=1)))
@@ -269,7 +275,7 @@ class Admission:
                 raise Busy(f"{other} is currently joining: try again when it has finished, or in {JOIN_DEADLINE:.0f} s")
 
     async def cancel_join(self, name: str, ticket: str) -> TakenBack:
-        """Cancel a host's join unless the host is already a node. Raises NotAdmitted if the ticket is wrong."""
+        """Cancel a host's join, unless the host already has its vote. Raises NotAdmitted if the ticket is wrong."""
         async with self._changing:
             record = self._record(name)
             if record is None:
@@ -342,11 +348,13 @@ class Admission:
     # -- the secret ------------------------------------------------------------------------------------------
 
     async def _authenticate(self, address: str, secret: str, code: str, name: str) -> str | None:
-        """Check a token or the password. Return the path of the token's file, or None for the password.
+        """Check a join token or the cluster's password. Return the token file's path, or None for the password.
 
-        name: the joining host, which may reuse its token until it becomes a node.
-        A valid token is accepted even from a rate-limited address. Tokens cannot be guessed, and a host with wrong
-        secrets must not lock out other hosts that share its address. Raises NotAdmitted.
+        A valid token is accepted even from a rate-limited address. This is safe because tokens cannot be guessed. It
+        keeps a host that sends wrong secrets from locking out other hosts that share its address.
+
+        name: the name of the joining host. The host may reuse its token until it has its vote.
+        Raises NotAdmitted if authentication fails.
         """
         state = self._cluster.state
         if tokens.is_token(secret):
@@ -373,20 +381,20 @@ class Admission:
         )
 
     def _read_token(self, path: str) -> Entry | None:
-        """Return the file of a token, or None if the token has expired or was revoked."""
+        """Return the tree entry of a join token, or None if the token is missing, expired or revoked."""
         entry = self._cluster.state.get(path)
         if entry is None or entry.revision <= self._revoked_until or tokens.expired(bytes(entry.data), self._wall()):
             return None
         return entry
 
     def _token_of(self, name: str) -> str:
-        """Return the path of the token that a joining host uses, or "" if it has none in the join token directory."""
+        """Return the path of a joining host's token, or "" if its join record has no path in the token directory."""
         token = (self._record(name) or {}).get("token")
         path = str(token.get("path")) if isinstance(token, dict) else ""
         return path if path.rpartition("/")[0] == JOIN_TOKENS else ""
 
     def _check_quorum(self) -> None:
-        """Raise NoQuorum if this node cannot add nodes."""
+        """Raise NoQuorum if this node belongs to a cluster but has no quorum, and therefore cannot add nodes."""
         config, missing = self._cluster.config, self._cluster.missing
         if missing and not config.standalone:
             raise NoQuorum(f"{config.name_of(config.me)} is not quorate and cannot add nodes: {missing}")
@@ -397,18 +405,18 @@ class Admission:
         return self._names(JOINING_FOLDER)
 
     def _names(self, folder: str) -> dict[str, int]:
-        """Return name -> revision for the files in a folder."""
+        """Return a mapping from file name to revision for the files in a directory of the tree."""
         state = self._cluster.state
         if state.get(folder) is None:
             return {}
         return {entry.path.rpartition("/")[2]: entry.revision for entry in state.page(folder, False, "", 100)}
 
     def _guests_of(self, name: str) -> list[int]:
-        """Return the guests in the directory of the node with this name."""
+        """Return the ids of the guests in the named node's directory."""
         return [guest.number for guest in self._cluster.state.guests.all_guests() if guest.node == name]
 
     def _unfinished(self, name: str) -> NodeId:
-        """Return the node id of an offline host whose join is unfinished, or 0 if there is no such join."""
+        """Return the node id in the named host's join record, if the host is offline and has no vote; else 0."""
         record = self._record(name)
         gone = record is None or record["nodeid"] in self._cluster.online or self._is_node(name)
         return 0 if record is None or gone else int(record["nodeid"])
@@ -429,7 +437,7 @@ class Admission:
             return {"identity": "", "nodeid": 0, "ticket": "", "token": None}
 
     async def _write_record(self, host: JoiningHost, node: NodeId, ticket: str, token: str | None) -> None:
-        """Write the record of a join and remove its token, in one transaction."""
+        """Write the host's join record and remove its join token, in one transaction."""
         conditions, parts = dict[str, int](), [Part(op="mkdir", path=JOINING_FOLDER, parents=True)]
         kept = None
         if token is not None:
@@ -448,9 +456,9 @@ class Admission:
         await self._cluster.change(conditions, parts)
 
     async def _remove_record(self, name: str, used: bool = False) -> None:
-        """Remove the record of a join, and restore its token if that is still valid.
+        """Remove a host's join record, and restore its join token if the token is still valid.
 
-        used: True if the join has consumed the token, which is then not restored.
+        used: True if the join has consumed the token. In that case, the token is not restored.
         """
         if self._record(name) is None:
             return
@@ -471,7 +479,7 @@ class Admission:
 
 
 def _reported(user: str) -> str:
-    """Return a log entry suffix with the user name that another host has reported, or "" if there is no name."""
+    """Return a log entry suffix that names the user, as reported by another host. Return "" if `user` is empty."""
     return f"; the host reports the user {user}" if user else ""
 
 

@@ -33,7 +33,7 @@ class ArbiterCheck:
         self._query.on_value_changed(event)
 
     async def from_all(self, host: str, port: int) -> list[ArbiterPath]:
-        """Return one row for each member, in order of their ids."""
+        """Ask every member to connect to the arbiter. Return one result per member, sorted by node id."""
         members = self._values.names()
         found = await self._query.ask({"host": host, "port": port}, TIMEOUT + 2.0)
         rows: list[ArbiterPath] = []
@@ -48,9 +48,9 @@ def _read_result(answer: Mapping[str, Any]) -> tuple[float, str]:
 
 
 async def _connect(question: Mapping[str, Any]) -> dict[str, Any]:
-    """Connect to the arbiter and measure the time that this takes, which is one round trip.
+    """Connect to the arbiter, and measure the connection time, which equals one round trip.
 
-    Like the node's own connection, this tries all addresses of the host.
+    Try all addresses of the arbiter's host, as the node's regular arbiter connection does.
     """
     asked = DeviceCheck.model_validate({"host": question["host"], "port": question["port"]})
     reason = UNKNOWN_NAME
@@ -74,5 +74,5 @@ async def _connect(question: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _describe(error: OSError) -> str:
-    """Return the operating system's message for an error. asyncio replaces this message in connection errors."""
+    """Return the operating system's message for this error, instead of the message that asyncio substitutes."""
     return os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror or str(error)

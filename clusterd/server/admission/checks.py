@@ -132,7 +132,7 @@ def _links(host: JoiningHost, config: ClusterConfig, nodes: Sequence[NodeConfig]
 
 
 def _kind(address: str) -> str:
-    """Return IPv4 or IPv6, or "" for a host name."""
+    """Return the address family, "IPv4" or "IPv6". Return "" for a host name."""
     try:
         return f"IPv{ipaddress.ip_address(address.partition('%')[0]).version}"
     except ValueError:
@@ -144,5 +144,8 @@ def _clocks(skew: float) -> str:
 
 
 def _problem(message: str, forced: bool = False) -> JoinProblem:
-    """Return a problem that prevents a host from joining. forced: True if `--force` overrides it."""
+    """Return a problem that prevents a host from joining.
+
+    forced: True if `--force` overrides the problem.
+    """
     return {"message": message, "forced": forced}

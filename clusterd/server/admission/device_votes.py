@@ -1,7 +1,8 @@
-"""Adjusts the quorum device's votes to the current nodes after an interrupted node addition or removal.
+"""Restores the quorum device's votes after an interrupted attempt to add or remove a node.
 
-The commands that add and remove nodes first set the device's votes to zero, and restore them at the end. If such a
-command is interrupted, or runs on the node that leaves, the lowest-numbered member restores the votes.
+The commands that add and remove nodes first set the device's votes to zero, and restore them at the end. A command
+cannot do so if it is interrupted, or if it runs on the departing node. The lowest-numbered member then sets the
+device's votes to match the current nodes.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ IDLE_TIMEOUT = 5.0
 
 
 class DeviceVotes:
-    """Checks the votes of the quorum device. clock: returns monotonic seconds."""
+    """Checks the quorum device's votes, and corrects them if necessary.
+
+    clock: returns monotonic time in seconds.
+    """
 
     def __init__(self, cluster: Cluster, clock: Callable[[], float], log: Log) -> None:
         self._cluster = cluster
@@ -32,7 +36,7 @@ class DeviceVotes:
         self._checked = False  # True if this configuration needs no change
 
     async def check(self) -> None:
-        """Change the device's votes if necessary. Must be called every few seconds."""
+        """Correct the quorum device's votes if they do not match the current nodes. Call this every few seconds."""
         config = self._cluster.config
         if config.config_version != self._version:
             self._version, self._since, self._checked = config.config_version, self._clock(), False

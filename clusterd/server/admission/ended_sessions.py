@@ -3,8 +3,8 @@
 Each node publishes its list as a status value, and merges the other nodes' lists into its own. This needs no quorum. A
 node also stores the list on disk, so that a restart does not revive a session.
 
-The list has a bounded size. It names only the latest ended sessions of each user. If a user has more, all sessions of
-that user that began before the listed ones also count as ended.
+To limit its size, the list contains only the latest ended sessions of each user. Older entries are replaced by a cutoff
+time. All of the user's sessions that began by that time count as ended.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class EndedSessions:
         self._add(saved or b"{}")
 
     def publish(self) -> None:
-        """Send the list to the other nodes."""
+        """Publish this node's list of ended sessions to the other nodes."""
         if self._ended:
             self._values.set_value(KEY, _encode(self._ended))
 
@@ -108,12 +108,12 @@ def _decode(data: bytes) -> Ended:
 
 
 def _limit_of(sessions: Mapping[str, float]) -> int:
-    """Return a user's cutoff time, or -1 if there is none. All sessions that began by that time have ended."""
+    """Return a user's cutoff time, or -1 if there is none. Sessions that began by that time count as ended."""
     return max((start_of(session) for session in sessions if "-" not in session), default=-1)
 
 
 def _shorten(ended: Ended, expired: float) -> Ended:
-    """Trim the list to its size limits, and drop the sessions that ended before `expired`."""
+    """Trim the list of ended sessions to its size limits. Drop sessions that ended before the Unix time `expired`."""
     for most in (MAX_LISTED, 0):
         short = {user: _shorten_one(sessions, most, expired) for user, sessions in ended.items()}
         short = {user: sessions for user, sessions in short.items() if sessions}
@@ -126,7 +126,7 @@ def _shorten(ended: Ended, expired: float) -> Ended:
 
 
 def _shorten_one(sessions: Mapping[str, float], most: int, expired: float) -> dict[str, float]:
-    """Trim a user's ended sessions. If there are more than `most`, replace the oldest ones with a cutoff time."""
+    """Trim one user's list of ended sessions to `most` entries, replacing the oldest entries with a cutoff time."""
     latest = expired + 2 * _KEPT  # later ones come from a node with a wrong clock, and would stay for years
     kept = {session: ended for session, ended in sessions.items() if expired < ended and start_of(session) <= latest}
     limit = _limit_of(kept)

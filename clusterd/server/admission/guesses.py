@@ -1,11 +1,13 @@
 """Counts wrong passwords and TOTP codes across the cluster, and computes the resulting login delays.
 
-Each address is delayed for its own wrong passwords (`Failures` in rate_limit.py). A cluster-wide delay starts only when
-FREE_ADDRESSES addresses have sent wrong passwords within a day. Each further address doubles that delay. It does not
-apply to a user who has logged in from the same address before.
+Wrong passwords delay further logins from the same address (`Failures` in rate_limit.py). A cluster-wide delay starts
+only when FREE_ADDRESSES addresses have sent wrong passwords within a day. Each further address doubles that delay. It
+does not apply to a user at an address from which that user has logged in before.
 
-The daemon publishes a node's counts as a status value once a minute, however many attempts fail. Until then, each node
-may allow the same number of attempts. Invariant: each table has at most MAX_COUNTS rows.
+The daemon publishes a node's counts as a status value once a minute, regardless of how many attempts fail. Between
+these updates, each node may independently allow the full number of attempts.
+
+Invariant: each table of counts has at most MAX_COUNTS rows.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ Counts = dict[Table, dict[str, Failures]]
 
 
 class Guesses:
-    """The wrong guesses on all connected nodes.
+    """Counts the wrong passwords and TOTP codes that all connected nodes have received.
 
     values: this node's access to the status values.
     wall:   returns Unix time.
@@ -45,11 +47,11 @@ class Guesses:
         self._own: Counts = {table: {} for table in get_args(Table)}
 
     def encode(self) -> bytes:
-        """Encode this node's status value. May be called on any thread."""
+        """Encode this node's failure counts for publication as a status value. May be called on any thread."""
         return json.dumps(self._own, separators=(",", ":")).encode()
 
     def count(self, table: Table, name: str) -> None:
-        """Count a wrong guess. If the table is full, drop another row with the fewest failures."""
+        """Count a failed attempt for `name`. If the table is full, first evict the row with the fewest failures."""
         now, key = self._wall(), short_digest(name)
         rows = {other: one for other, one in self._own[table].items() if _is_live(one, now)}
         before = rows.pop(key, Failures()).left_at(now)
@@ -58,19 +60,22 @@ class Guesses:
         self._own = {**self._own, table: {**rows, key: Failures(before.failures + 1, now)}}
 
     def total(self, table: Table, name: str) -> Failures:
-        """Return the unexpired wrong guesses for this name, summed over all connected nodes."""
+        """Return the number of unexpired failures for `name`, summed over all connected nodes."""
         now, key = self._wall(), short_digest(name)
         found = [rows.get(key, Failures()).left_at(now) for rows in self._all(table)]
         return Failures(sum(one.failures for one in found), max(one.time for one in found))
 
     def guessing_addresses(self) -> Failures:
-        """Return the number of addresses that are guessing, and the time of the last guess."""
+        """Return how many addresses have recently sent wrong passwords, and the time of the last failure."""
         now = self._wall()
         live = [(key, one) for rows in self._all("addresses") for key, one in rows.items() if _is_live(one, now)]
         return Failures(len({key for key, _ in live}), max((one.time for _, one in live), default=0.0))
 
     def common_wait(self) -> float:
-        """Return the number of seconds for which all unknown addresses have to wait."""
+        """Return the remaining cluster-wide login delay in seconds.
+
+        The delay applies only at addresses from which the user has not logged in before.
+        """
         addresses, last = self.guessing_addresses()
         return doubled_wait(addresses - FREE_ADDRESSES, last, self._wall())
 
@@ -86,7 +91,10 @@ def _is_live(one: Failures, now: float) -> bool:
 
 @lru_cache(MAX_RING_MEMBERS)
 def _decode(data: bytes) -> Counts:
-    """Parse the counts in a status value. Ignore the format of older versions, whose counts one address can inflate."""
+    """Parse the failure counts in a status value.
+
+    The format of older versions is ignored, because a single address could inflate those counts.
+    """
     try:
         tables: Any = json.loads(data)
         return {

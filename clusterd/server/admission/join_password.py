@@ -21,7 +21,10 @@ _USE_TOKEN = "use a one-time token (run `clusterctl node invite` on one of its n
 
 
 class JoinPassword:
-    """Checks the password and code of joining hosts. clock: returns monotonic seconds."""
+    """Checks the cluster password and the TOTP code that joining hosts send.
+
+    clock: returns monotonic time in seconds.
+    """
 
     def __init__(self, passwords: PasswordCheck, clock: Callable[[], float]) -> None:
         self._passwords = passwords
@@ -29,9 +32,10 @@ class JoinPassword:
         self._begun: dict[str, tuple[bytes, float]] = {}  # host name -> digest of all that it has sent, and its end
 
     async def verify(self, address: str, name: str, file: bytes, secret: str, code: str) -> bool:
-        """Return True if this host may join. Raises CodeRequired and the errors of `PasswordCheck.verify`.
+        """Return True if the password and the TOTP code allow this host to join.
 
         file: the content of the password file.
+        Raises CodeRequired if a code is needed but missing. Errors from `PasswordCheck.verify` are passed on.
         """
         if totp.read_factor(file) is None:
             return await self._passwords.verify(address, ADMIN, file, secret, code, _USE_TOKEN)
@@ -49,7 +53,10 @@ class JoinPassword:
         return True
 
     def require_unfinished(self, name: str, file: bytes) -> None:
-        """Raise NotAdmitted if a host of this name has been admitted since its code was verified."""
+        """Raise NotAdmitted if the host's TOTP code was used up after it was verified.
+
+        This happens when a host with the same name has been admitted in the meantime.
+        """
         if totp.read_factor(file) is not None and name not in self._begun:
             raise NotAdmitted(f"this code has been used: try again with the next one, or {_USE_TOKEN}")
 

@@ -1,6 +1,7 @@
-"""Tracks the addresses from which each user has logged in. Other people's failed logins do not delay the user there.
+"""Tracks the addresses from which each user has logged in.
 
-Each node stores its list on disk and publishes it as a status value. The list contains only digests of addresses.
+At these addresses, failed logins by other people do not delay the user. Each node stores its list on disk and publishes
+it as a status value. The list contains only digests of addresses.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class KnownAddresses:
         self._encoded = json.dumps(self._users).encode()
 
     def encode(self) -> bytes:
-        """Encode this node's status value."""
+        """Return this node's list of known addresses, encoded for publication as a status value."""
         return self._encoded
 
     def add(self, user: str, address: str) -> None:

@@ -36,14 +36,14 @@ _USE_LINK = "run `clusterctl web` on a node for a link that works without a pass
 
 
 class Cluster(session_keys.Cluster, own_factor.Cluster, Protocol):
-    """The parts of a node that logins use."""
+    """The node interface that the login code uses."""
 
 
 class Login:
-    """Checks the secrets of users. Implements `WebUsers`.
+    """Checks the credentials of web users. Implements `WebUsers`.
 
     passwords: checks passwords.
-    ended:     the sessions that have ended by a logout.
+    ended:     the sessions that users have logged out of.
     wall:      returns Unix time.
     """
 
@@ -83,7 +83,7 @@ class Login:
         return WebUser(name, token.role, is_token=True)
 
     def encode_token_uses(self) -> bytes:
-        """Encode this node's status value TOKEN_USES."""
+        """Encode the time of each API token's last use on this node, for the status value TOKEN_USES."""
         return json.dumps(self._token_uses.copy()).encode()
 
     def _user_of(self, ticket: Ticket) -> WebUser | None:
@@ -102,15 +102,16 @@ class Login:
         return WebUser(ticket.user, role)
 
     def _was_rewritten(self, ticket: Ticket, now: float) -> bool:
-        """Return True if the user's file is newer than the ticket, as when a removed user's file is restored."""
+        """Return True if the user's file was written after the ticket was issued, for example by a restore."""
         entry = self._cluster.state.get(web_users.user_path(ticket.user))
         written = 0.0 if entry is None else entry.mtime / 1e9
         return written <= now and ticket.was_issued_before(written)  # a wrong clock must not lock the user out
 
     def extend(self, credential: str) -> str:
-        """Return a ticket that survives key changes for FINISH_WITHIN, or "" if `credential` is not a valid ticket.
+        """Issue a session ticket that stays valid for FINISH_WITHIN seconds, even if the cluster key changes.
 
-        The returned ticket must not leave the daemon, because a client could renew it.
+        Return "" if `credential` is not a valid ticket. The new ticket must not leave the daemon, because a client
+        could renew it.
         """
         ticket = Ticket.parse(credential)
         if ticket is None or self._user_of(ticket) is None:
@@ -119,7 +120,7 @@ class Login:
         return issue_ticket(ticket.user, self._keys.finishing, file, self._wall(), ticket.session_name)
 
     def _require_tree(self) -> None:
-        """Raise Refused while the tree is not readable, because then a valid secret looks like a wrong one."""
+        """Raise Refused while the replicated files are unreadable, because valid credentials would appear invalid."""
         _ = self._cluster.state
 
     def _read(self, path: str) -> bytes:
@@ -133,12 +134,12 @@ class Login:
     # -- logging in ------------------------------------------------------------------------------------------
 
     async def log_in(self, address: str, user: str, secret: str, code: str = "") -> LoggedIn:
-        """Return a session ticket for a user with the right password, or for the owner of a one-time link.
+        """Return a session ticket in exchange for a correct password or a valid one-time link.
 
         address: the address from which the user connected.
         user:    the user's name; "" if the secret comes from a link.
-        code:    from the user's second factor, if they have one.
-        Raises NotAdmitted, and Refused while passwords are not readable.
+        code:    the user's TOTP code, if they have a second factor.
+        Raises NotAdmitted if the login fails. Raises Refused while the stored passwords are not readable.
         """
         if not user:
             expires = self._links.pop(self._link_digest(secret), 0.0)
@@ -161,7 +162,10 @@ class Login:
         return self._issue(parsed.user, self._read(web_users.user_path(parsed.user)), parsed.session_name)
 
     async def change_totp(self, asked: ChangeTotp) -> LoggedIn:
-        """Enable or remove the second factor of a session's user. Only this session continues, with a new ticket."""
+        """Enable or remove a user's second factor, and return a new ticket for the current session.
+
+        The user's other sessions end.
+        """
         parsed = Ticket.parse(asked.ticket)
         if parsed is None or self._user_of(parsed) is None:
             raise NotAdmitted("the session has ended: log in again")
@@ -177,14 +181,14 @@ class Login:
         return {"ended": True}
 
     def on_value_changed(self, event: ValueChanged) -> None:
-        """Read the lists of ended sessions and used codes of another node."""
+        """Merge the ended sessions or used TOTP codes that another node has published into this node's lists."""
         self._ended.on_value_changed(event)
         self._passwords.used.on_value_changed(event)
 
     def _issue(self, user: str, file: bytes, session: str = "") -> LoggedIn:
         """Return a new session ticket.
 
-        file:    the content of the user's file at the time of the check. The file may have changed since.
+        file:    the content of the user's file when their credentials were checked. The file may have changed since.
         session: the name of the session to continue; "" for a new session.
         """
         now = self._wall()
@@ -195,7 +199,7 @@ class Login:
         return {"ticket": ticket, "user": user, "role": role, "expires": expires, "totp": has_totp}
 
     def _link_digest(self, secret: str) -> str:
-        """Return the digest under which a login link is stored. A key change invalidates links, as it does sessions."""
+        """Return the digest under which a login link is stored. Changing the cluster key invalidates all links."""
         return web_users.secret_digest(f"{self._keys.local().hex()} {secret}")
 
     def create_link(self) -> WebLink:

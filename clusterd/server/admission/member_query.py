@@ -1,7 +1,7 @@
-"""Asks all members a question, and collects their answers on the member that asks.
+"""Sends a query to all members and collects their answers.
 
-The question is a status value, which all nodes receive. Each member answers with a status value of its own. Both
-contain JSON objects; `id` tells which question an answer belongs to.
+The query is published as a status value, which all nodes receive. Each member answers with a status value of its own.
+Both contain JSON objects, whose `id` field matches an answer to its query.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ class StatusValues:
 
 
 class MemberQuery(Generic[Answer]):
-    """A question that each member can ask all others.
+    """Sends one kind of question to all members, and answers the same kind of question from other members.
 
-    key:        name of the status value that carries the question.
-    answer_key: name of the status value that carries the answer.
+    key:        the name of the status value that carries the question.
+    answer_key: the name of the status value that carries the answer.
     respond:    answers a question on this node. Raises one of the errors in INVALID if the question is invalid.
     read:       parses an answer. Raises one of the errors in INVALID if the answer is invalid.
     """
@@ -70,11 +70,11 @@ class MemberQuery(Generic[Answer]):
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def ask(self, question: dict[str, Any], timeout: float) -> dict[NodeId, Answer]:
-        """Return the answers of the members, including this node's.
+        """Send a question to all members, and return their answers, including this node's.
 
-        timeout: seconds to wait for the others after this node's answer. Members that have not answered by then are
-                  omitted, for example because they have left or run an older version.
-        Raises the errors of `respond` on this node.
+        timeout: seconds to wait for the other members once this node has answered. Members that have not answered by
+                 then are omitted. They may have left, or may run an older version.
+        Errors that `respond` raises on this node are passed on.
         """
         async with self._one:
             members = self._values.names()

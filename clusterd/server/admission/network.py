@@ -1,4 +1,4 @@
-"""Has every member measure its paths to a joining host, and collects the results on one member.
+"""Asks every member to measure its network paths to a joining host, and collects the results.
 
 The secret in the request is valid only for the probes of one measurement.
 """
@@ -37,9 +37,9 @@ class MemberMeasurement:
         self._query = MemberQuery(values, ASK, ANSWER, self._measure, _read_rows)
 
     async def from_all(self, targets: list[ProbeTarget], secret: bytes, seconds: float) -> list[ProbeRow]:
-        """Return the host's paths to each member, as seen from the host. In each row, `name` is the member's name.
+        """Return the network paths between the joining host and each member, as seen from the host.
 
-        Members that do not answer are omitted. Raises Refused.
+        In each row, `name` is the member's name. Members that do not answer are omitted. Raises Refused.
         """
         if not targets:
             return []
@@ -67,7 +67,7 @@ def _read_rows(answer: Mapping[str, Any]) -> list[ProbeRow]:
 
 
 def _turned(row: ProbeRow, member: str) -> ProbeRow:
-    """Return the same path as seen from its other end."""
+    """Return the measurement of a network path as seen from the opposite end."""
     return {
         **row,
         "name": member,

@@ -1,4 +1,4 @@
-"""Connects host admission to a node's cores and handlers."""
+"""Adapts a node's protocol cores and request handlers to the interfaces that the admission code uses."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ MEASURED = 0.5
 def status_values(
     loop: asyncio.AbstractEventLoop, node: Node, set_value: Callable[[str, bytes], None], log: Log
 ) -> StatusValues:
-    """Create the object through which a node reads and sets status values. set_value: sets one for this node."""
+    """Create the object through which a node reads and sets status values.
+
+    set_value: sets one of this node's status values.
+    """
 
     def names() -> dict[NodeId, str]:
         members = node.configuration.members if node.configuration is not None else ()
@@ -79,7 +82,7 @@ class NodeCluster:
 
     @property
     def first(self) -> bool:
-        """True on the lowest-numbered configured member of a quorate partition."""
+        """True if this node has quorum and is the lowest-numbered member that is in the nodelist."""
         listed = self.online & self.config.transport.nodes.keys()
         return self._handlers.views.quorum()["quorate"] and min(listed, default=0) == self._node.me
 

@@ -1,4 +1,7 @@
-"""Lets web users enable and remove their own second factor. The daemon writes the user's file, as viewers cannot."""
+"""Lets web users enable and remove their own second factor.
+
+The daemon writes the user's file on their behalf, because users with the viewer role have no write permission.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +26,11 @@ class Cluster(Protocol):
 async def change_factor(cluster: Cluster, passwords: PasswordCheck, user: str, asked: ChangeTotp, now: float) -> bytes:
     """Enable or remove the second factor of a logged-in user, and return the new content of the user's file.
 
-    A session is not enough: both changes need the password, and a code from the factor being enabled or removed.
-    now: Unix time.
-    Raises NotAdmitted, Refused, and the errors of a write.
+    A valid session is not enough. Both changes require the password and a code from the factor in question.
+
+    now: the current Unix time.
+    Raises NotAdmitted if the password or the code is wrong. Raises Refused if the user has no password, or if there is
+    nothing to change. Errors from writing the file are passed on.
     """
     path = web_users.user_path(user)
     entry = cluster.state.get(path)

@@ -68,17 +68,22 @@ class PasswordCheck:
             raise NotAdmitted(f"too many wrong passwords or tokens from {address}: wait {wait:.0f} s")
 
     def count_attempt(self, address: str) -> None:
-        """Count a wrong secret that cannot be guessed, such as a token."""
+        """Count a failed attempt from this address.
+
+        Use this for secrets that are too long to guess, such as tokens.
+        """
         self._attempts.failed(address, self._clock())
 
     async def verify(self, address: str, user: str, file: bytes, secret: str, code: str, instead: str) -> bool:
-        """Return True if the password is right and, if the user has a second factor, the code is right and unused.
+        """Return True if the password is correct. A user with a second factor also needs a valid, unused code.
 
-        All failures look and count alike, so an attacker without the code cannot confirm a password. A repeated
-        failure counts only once, so the delay does not grow for a host that keeps sending an old password.
+        All failures are reported and counted alike, so an attacker without the code cannot confirm a password. Repeats
+        of the same failure count only once, so the delay does not grow for a host that keeps sending an old password.
+
         file:    the content of the user's password file.
-        instead: a hint for the error message on how to proceed without a password.
-        Raises NotAdmitted while this address is rate-limited, and Refused if a member does not confirm the code.
+        instead: advice on how to proceed without a password, for use in error messages.
+        Raises NotAdmitted while this address is rate-limited.
+        Raises Refused if a member does not confirm that the code is unused.
         """
         factor = totp.read_factor(file)
         digest = hmac.digest(self._digest_key, file + json.dumps([secret, code]).encode(), "sha256")
@@ -102,7 +107,7 @@ class PasswordCheck:
 
     @contextlib.asynccontextmanager
     async def _turn_of(self, address: str) -> AsyncIterator[None]:
-        """Serialize the password checks of one address, so that it takes only one place in the shared queue."""
+        """Serialize the password checks for each address, so that one address cannot fill the shared queue."""
         counted = counted_address(address)
         if self._waiting[counted] >= MAX_WAITING:
             raise NotAdmitted(f"too many passwords from {address} at once: try again")
@@ -134,7 +139,7 @@ class PasswordCheck:
         return ("known", f"{user} from {counted}") if self.known.is_known(user, address) else ("addresses", counted)
 
     def _require_guess(self, address: str, user: str, instead: str) -> None:
-        """Raise NotAdmitted if this address has to wait before it tries a password of this user."""
+        """Raise NotAdmitted if this address must wait before its next attempt at this user's password."""
         self.require_attempt(address)
         table, name = self._row_of(address, user)
         if (wait := self.guesses.total(table, name).wait(self._wall())) > 0:

@@ -1,11 +1,12 @@
 """Chooses the key that signs session tickets, so that a removed node cannot sign a ticket.
 
-Only one key is valid at a time. Earlier cluster keys are never accepted, because their tickets could be renewed under
-the current key. All sessions therefore end when a node is removed or the cluster key is replaced.
+Only one key is valid at a time. Tickets signed with an earlier cluster key are never accepted, because they could be
+renewed under the current key. All sessions therefore end when a node is removed or the cluster key is replaced.
 
-A member that was offline during a removal may pass the new cluster key to the removed node. The signing key therefore
-also depends on SESSION_SALT, a file that is replaced together with the certificate authority. That member gets the file
-only after it has excluded the removed node. If the file does not exist, tickets are signed as in version 0.3.
+A member that was offline during a removal still trusts the removed node, and may pass it the new cluster key. The
+signing key therefore also depends on a salt, the file SESSION_SALT, which is replaced with the certificate authority.
+The offline member receives the new salt only after it has excluded the removed node. Without a salt file, tickets are
+signed as in version 0.3.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from transport.errors import Refused
 
 
 class Cluster(Protocol):
-    """The parts of a node that logins use. Implemented by clusterd/server/admission/node_adapter.py."""
+    """The node interface that the login code uses. Implemented by clusterd/server/admission/node_adapter.py."""
 
     @property
     def state(self) -> TreeState:
@@ -39,7 +40,8 @@ class Cluster(Protocol):
 class SessionKeys:
     """Derives the keys that sign session tickets.
 
-    finishing: the key for tickets that let a command finish after it has ended all sessions (`Login.extend`).
+    finishing: signs the short-lived tickets from `Login.extend`. With such a ticket, a command that ends all sessions
+               can still complete its remaining steps.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -52,9 +54,10 @@ class SessionKeys:
         return hmac.digest(self._own, bytes([self._cluster.is_key_exposed]) + self._cluster.cluster_key, "sha256")
 
     def current(self) -> bytes:
-        """Return the signing key that all nodes share.
+        """Return the key that currently signs session tickets. Normally, all nodes share this key.
 
-        While that key is exposed or unknown, return the `local` key instead, so that logins work without quorum.
+        If a removed node may hold the shared key, or the tree is not readable, return the `local` key instead. Logins
+        therefore work without quorum.
         """
         if self._cluster.is_key_exposed:
             return self.local()

@@ -1,9 +1,9 @@
 """Ensures that each TOTP code works only once across all connected nodes, with or without quorum.
 
-To use a code, a node makes a claim: the code's time step and a random id. Each node lists every user's latest claim.
-It publishes the list as a status value, stores it on disk, and merges the other nodes' lists into it. A claim is
-replaced only by a claim for a later step. A node accepts a code once the lists of all members contain its claim. If two
-nodes claim the same step, at most one succeeds, because each keeps the claim that it saw first.
+To use a code, a node creates a claim, which consists of the code's time step and a random id. Each node keeps a list
+with every user's latest claim. It publishes this list as a status value, stores it on disk, and merges in the other
+nodes' lists. A claim is replaced only by a claim for a later step. A node accepts a code once its claim appears in the
+lists of all members. If two nodes claim the same step, at most one succeeds, because each keeps the claim it saw first.
 
 Limitation: nodes that are cut off from each other may each accept the same code.
 """
@@ -53,13 +53,14 @@ class UsedCodes:
         self._news = asyncio.Event()
 
     def publish(self) -> None:
-        """Send the list to the other nodes. Even an empty list signals that this node confirms claims."""
+        """Send the used codes to the other nodes. An empty list is sent too, to show that this node tracks codes."""
         self._values.set_value(KEY, json.dumps(self._claims, separators=(",", ":")).encode())
 
     async def claim(self, user: str, step: int) -> bool:
-        """Mark a user's codes up to this time step as used. Return False if this code or a later one was already used.
+        """Mark a user's TOTP codes up to this time step as used.
 
-        Raises Refused if a member does not answer. A failing disk only delays the result.
+        Return False if the code for this step or a later one was already used. Raises Refused if a member does not
+        answer. A failing disk delays the result, but does not cause an error.
         """
         claim = (step, os.urandom(8).hex())
         self._add({user: claim})
@@ -87,7 +88,10 @@ class UsedCodes:
             self._news.set()
 
     def _answering_members(self) -> list[NodeId]:
-        """Return the other members, except those of older versions, which accept no codes."""
+        """Return the other members that must confirm the use of a TOTP code.
+
+        Members whose version of clusterd does not support TOTP are excluded.
+        """
         get = self._values.get_value
         others = (node for node in self._values.names() if node != self._values.me)
         return [node for node in others if get(node, KEY) or not get(node, running_version.KEY)]
@@ -112,7 +116,7 @@ class UsedCodes:
 
 
 def _decode(data: bytes) -> Claims:
-    """Return the list in a status value or file, or an empty one if it is not valid."""
+    """Parse the used TOTP codes in a status value or state file. Return an empty mapping if the data is invalid."""
     try:
         users: Any = json.loads(data)
         return {str(user)[:32]: (int(users[user][0]), str(users[user][1])[:16]) for user in list(users)}

@@ -1,4 +1,4 @@
-"""Tracks the requests of one client from their start to their answer, which may be a timeout or an error."""
+"""Tracks each request of one client until it is answered with a result, a timeout or an error."""
 
 from __future__ import annotations
 
@@ -48,17 +48,20 @@ class ClientRequests:
         return ident in self._requests
 
     def cancel(self, ident: int) -> None:
-        """Drop a request without an answer. Ignore an unknown id."""
+        """Cancel a request without answering it. Do nothing if the id is unknown."""
         if (running := self._requests.get(ident)) is not None:
             running.cancel()
 
     def cancel_all(self) -> None:
-        """Drop all requests without an answer."""
+        """Cancel all pending requests without answering them."""
         for running in list(self._requests.values()):
             running.cancel()
 
     def refuse_all(self, reason: dict[str, Any] | None = None) -> None:
-        """Answer all requests with an error. reason: the error to send; None if this node is leaving the cluster."""
+        """Answer all pending requests with an error.
+
+        reason: the error to send. If None, report that this node is leaving the cluster.
+        """
         for ident, running in self._requests.items():
             error = reason or self._unanswered(running.request)
             if reason is not None and isinstance(running.request, Change):
@@ -66,9 +69,10 @@ class ClientRequests:
             self._owner.send({"id": ident, "error": error})
 
     def add(self, ident: int, name: str, result: object, request: Request) -> None:
-        """Answer a request, now or when its work has ended.
+        """Answer a request, either immediately or when its handler has finished.
 
-        result: the return value of the operation `name`: the answer, a LaterAnswer or a coroutine.
+        name:   the name of the operation.
+        result: what the handler returned: the answer itself, a LaterAnswer or a coroutine.
         """
         if isinstance(result, LaterAnswer):
             self._answer_later(ident, result, request)
@@ -161,9 +165,11 @@ class ClientRequests:
         return errors.describe(error, self._server.node.node_id)
 
     def answer_bug(self, ident: int, name: str, request: Request | None) -> None:
-        """Count and log the exception that is being handled, and answer its request.
+        """Handle an unexpected exception: count it, log it, and send the client an error response.
 
-        request: None if the exception was raised before the request was checked.
+        Call this while the exception is being handled.
+
+        request: the failed request; None if the exception was raised before the request was validated.
         """
         self._server.stats.bugs += 1
         self._server.log.error(f"local socket: operation {name[:40]} failed", exc_info=True)

@@ -1,12 +1,11 @@
-"""Serves one client of the local socket: its hello, its requests in order of arrival, and its subscriptions.
+"""Serves one client of the local socket: its hello message, its requests in order of arrival, and its subscriptions.
 
-To limit memory use, each client may have only one incomplete message, `in_flight` requests, and one response beyond the
-write buffer's high-water mark. A client that violates the protocol, or does not read for `stall_timeout`, is
-disconnected and counted, but not logged.
+To limit memory use, each client may have at most one incomplete message and `Limits.in_flight` pending requests. Only
+one response may exceed the write buffer's high-water mark. A client is disconnected if it violates the protocol, or
+does not read for `Limits.stall_timeout` seconds. Such disconnects are counted, but not logged.
 
-Clients share the time of the event loop (time_budget.py). If a client may change the cluster, its first request is
-handled at once, and further requests in its next turns. If it may only read, all its requests and events wait for a
-turn.
+Clients take turns on the event loop (time_budget.py). For a client with write permission, the first request is handled
+immediately, and further requests wait for a turn. For a read-only client, all requests and events wait for a turn.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ _LOGGED_OUT = ("this session or API token is not valid, or no longer valid", "lo
 
 
 class Node(Protocol):
-    """The node properties that appear in the hello and in errors."""
+    """The node properties that the server includes in its hello message and in error responses."""
 
     @property
     def node_id(self) -> int: ...
@@ -64,10 +63,10 @@ class Node(Protocol):
 
 
 class Connection(asyncio.Protocol):
-    """Serves one accepted socket, as its asyncio protocol. Operations use the connection as their `Client`.
+    """The asyncio protocol for one accepted socket. Operation handlers use it as their `Client`.
 
     peer:   the connected process.
-    caller: that process, plus the web user for whom it acts, if any. All permissions depend on the caller.
+    caller: the connected process, plus the web user for whom it acts, if any. All permissions depend on the caller.
     """
 
     peer: Peer
@@ -222,9 +221,10 @@ class Connection(asyncio.Protocol):
             self._server.readers_budget.charge_turn()
 
     def on_request_ended(self, inside_node: bool) -> None:
-        """Resume handling the requests that were waiting for a request to end.
+        """Resume handling queued requests, now that a running request has finished.
 
-        inside_node: True if the node may be in the middle of reporting events. The next request is then deferred.
+        inside_node: True if this call may come while the node is reporting events. In that case, the next request is
+                     scheduled instead of being handled immediately.
         """
         if self._session is not None and not self._requests:
             self._session.after_change()
@@ -238,7 +238,7 @@ class Connection(asyncio.Protocol):
     # received messages
 
     def _continue(self) -> None:
-        """Handle the received messages, now or in this client's next turn."""
+        """Handle the received messages now or, for a read-only client, when the shared time budget allows it."""
         if self._pumping:
             return
         if self._shares_time:
@@ -309,7 +309,7 @@ class Connection(asyncio.Protocol):
             raise frames.FrameError("unexpected or invalid message")
 
     def _is_fresh(self, ident: object) -> TypeGuard[int]:
-        """Return True for a valid id that no pending request or subscription has."""
+        """Return True if `ident` is a valid request id and no pending request or subscription uses it."""
         valid = isinstance(ident, int) and 0 <= ident < _MAX_ID
         return valid and ident not in self._requests and ident not in self._subscriptions
 
@@ -332,7 +332,10 @@ class Connection(asyncio.Protocol):
         self.close()
 
     def _act_for(self, credential: object) -> dict[str, Any] | None:
-        """Assume the permissions of the user who owns this ticket or token. Return an error if it is invalid."""
+        """Adopt the permissions of the user who owns this session ticket or API token.
+
+        Return an error if the credential is invalid.
+        """
         if not self._server.authority.may_forward(self.peer):  # other users could guess without a limit or a record
             return errors.make("DENIED", *_NOT_FORWARDED, self._node.node_id)
         if self._server.users is not None and isinstance(credential, str):
@@ -342,12 +345,12 @@ class Connection(asyncio.Protocol):
         return self._check_user()
 
     def _watch_session(self) -> None:
-        """End the connection's streams and pending requests if its session has ended, even if they are idle."""
+        """Close the connection if the user's session has ended while streams or requests are still active."""
         if (self._subscriptions or self._requests) and self._session is not None and self._session.has_ended():
             self._end_session(errors.make("DENIED", *_LOGGED_OUT, self._node.node_id))
 
     def _end_session(self, refusal: dict[str, Any]) -> None:
-        """Send the reason to all streams and pending requests, then close the connection."""
+        """Send the error `refusal` to all streams and pending requests, then close the connection."""
         for ident in self._subscriptions:
             self.send({"sub": ident, "end": refusal})
         self._requests.refuse_all(refusal)

@@ -8,15 +8,16 @@ from transport.errors import ClusterError
 
 
 def _ignore(_result: object = None) -> None:
-    """Drop the result of a request for which nobody waits."""
+    """Discard the result of a request that nobody is waiting for."""
 
 
 class LaterAnswer:
-    """The answer to a request whose work has been started.
+    """An answer that the handler delivers later, from a callback.
 
     within:  the maximum number of seconds until the handler calls `deliver`.
-    deliver: called once, with a small answer or a ClusterError. The connection sets it as soon as the handler returns.
-    forget:  called by `abandon`, so that the handler can free the state that it keeps for the answer.
+    deliver: the callback. The handler calls it once, with a small answer or a ClusterError. The connection sets this
+             attribute as soon as the handler returns.
+    forget:  called by `abandon`, so that the handler can free any state that it keeps for the answer.
     """
 
     __slots__ = ("deliver", "forget", "result", "within")
@@ -32,6 +33,6 @@ class LaterAnswer:
         self.result = result
 
     def abandon(self) -> None:
-        """Drop the answer. The work continues."""
+        """Stop waiting for the answer. The operation itself continues."""
         self.forget()
         self.deliver, self.forget = _ignore, _ignore  # this also ends the reference cycles

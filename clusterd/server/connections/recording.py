@@ -16,7 +16,7 @@ class Recorder(Protocol):
     """Writes requests and their outcomes to the audit log."""
 
     def on_request(self, caller: Peer, operation: Operation, request: Request) -> OnAnswer | None:
-        """Return the function that records a request's outcome; None if it is not recorded."""
+        """Return a callback that records the request's outcome, or None if the request needs no log entry."""
         ...
 
     def on_denied(self, caller: Peer, operation: Operation) -> None:
@@ -24,5 +24,5 @@ class Recorder(Protocol):
         ...
 
     def on_wrong_credential(self, caller: Peer, credential: str) -> None:
-        """Record that the ticket or token in a hello is not valid."""
+        """Record that a client has connected with an invalid session ticket or API token."""
         ...

@@ -30,14 +30,15 @@ from transport.core import Log
 class Limits:
     """Limits for the local socket.
 
-    clients:       concurrent connections. For root, the daemon's user and the web service, only their own count.
-    reserved:      the part of `clients` that is reserved for the web service and users who may change the cluster.
+    clients:       total concurrent connections. Root, the daemon's user and the web service are special: for each of
+                   them, only its own connections count toward this limit.
+    reserved:      how many of the total connections are reserved for the web service and users with write permission.
     per_uid:       concurrent connections per user, except for root and the daemon's user.
     in_flight:     concurrent requests per client.
     subscriptions: concurrent subscriptions per client.
     queue:         events queued per subscription for a slow client.
     high_water:    number of unsent bytes above which a slow client's next request has to wait.
-    hello_timeout: seconds until a client that sends no hello is disconnected.
+    hello_timeout: seconds until a client that sends no hello message is disconnected.
     stall_timeout: seconds until a client that does not read is disconnected.
     """
 
@@ -54,7 +55,7 @@ class Limits:
 
 @dataclass(slots=True)
 class Stats:
-    """Counters since the daemon's start (see SocketCounts)."""
+    """Counters for the local socket since the daemon started (see SocketCounts)."""
 
     accepted: int = 0
     turned_away: int = 0
@@ -118,7 +119,10 @@ class ControlServer:
         self._file: tuple[int, int] | None = None
 
     async def start(self) -> None:
-        """Open the socket. Raises OSError, or Refused if another process serves the socket."""
+        """Start listening on the local socket.
+
+        Raises Refused if another process already serves the socket, and OSError if the socket cannot be opened.
+        """
         self.loop = asyncio.get_running_loop()
         self.readers_budget = TimeBudget(self.loop, READERS_REST)
         self.budget = TimeBudget(self.loop, 0.0)
@@ -127,7 +131,7 @@ class ControlServer:
         self._server = await self.loop.create_unix_server(lambda: Connection(self), sock=sock, backlog=sockets.BACKLOG)
 
     async def close(self) -> None:
-        """Disconnect all clients and remove the socket file, unless another process has replaced it."""
+        """Disconnect all clients and remove the socket file. Keep the file if another process has replaced it."""
         if self._server is None:
             return
         self._server.close()
@@ -179,7 +183,7 @@ class ControlServer:
                 del self._by_uid[connection.peer.uid]
 
     def permissions(self, peer: Peer) -> list[Permission]:
-        """Return the permissions that the hello announces."""
+        """Return a client's permissions, as listed in the server's hello message."""
         allowed: list[Permission] = ["read"]
         if self.authority.may_change(peer):
             allowed.append("write")
@@ -190,7 +194,7 @@ class ControlServer:
         return allowed
 
     def denial(self, peer: Peer, permission: Permission) -> tuple[str, str] | None:
-        """Return the message and hint for a refusal, or None if the peer has the permission."""
+        """Return None if the peer has this permission. Otherwise, return an error message and a hint."""
         if permission == "read":
             return None
         if permission == "web" and self.authority.may_forward(peer):

@@ -1,7 +1,8 @@
-"""Checks the session ticket or API token with which a connection acts for a user, for the life of the connection.
+"""Checks the credential of a connection that acts for a web user, for as long as the connection is open.
 
-Removing a node or replacing the cluster key ends all sessions. The connection that made this change gets a short grace
-period, because its command has further steps, such as replacing the certificates.
+The credential is a session ticket or an API token. Removing a node or replacing the cluster key ends all sessions. The
+connection that made this change gets a short grace period, because its command has further steps, such as replacing the
+certificates.
 """
 
 from __future__ import annotations
@@ -20,7 +21,11 @@ class Session:
         self._user: WebUser | None = None
 
     def identify(self) -> WebUser | None:
-        """Return the user, or None if the credential is not valid or its role has changed. Raises ClusterError."""
+        """Return the user who owns the credential.
+
+        Return None if the credential is invalid or the user's role has changed.
+        Raises ClusterError if the credential cannot be checked.
+        """
         user = self._users.identify(self._credential)
         if user is None and self._extended:
             user = self._users.identify(self._extended)
@@ -28,18 +33,21 @@ class Session:
         return user if user == self._user else None
 
     def has_ended(self) -> bool:
-        """Return True if the credential is certainly no longer valid."""
+        """Return True if the credential is no longer valid. Return False if it is valid or cannot be checked."""
         try:
             return self.identify() is None
         except ClusterError:
             return False
 
     def before_change(self) -> None:
-        """Obtain a grace period for this connection before it runs an operation that is marked `ends_sessions`."""
+        """Keep this connection authorized for a grace period. Called before an operation that ends all sessions."""
         self._extended = self._extended or self._users.extend(self._credential)
 
     def after_change(self) -> None:
-        """Drop the grace period if the credential is still valid, so that later changes can end the session."""
+        """Cancel the grace period if the original credential is still valid after the operation.
+
+        This allows later changes to end the session.
+        """
         try:
             if self._extended and self._users.identify(self._credential) is not None:
                 self._extended = ""

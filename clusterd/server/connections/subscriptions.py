@@ -51,15 +51,15 @@ class Client(Protocol):
         ...
 
     def run(self, callback: Callable[[], object]) -> None:
-        """Call `callback` now, or in the client's next turn if it may only read and thus shares a time budget."""
+        """Call `callback` now or, for a read-only client, when the shared time budget allows it."""
         ...
 
     def call_soon(self, callback: Callable[[], object]) -> None:
-        """Call `callback` in the client's next turn, but never before this method returns."""
+        """Schedule `callback` under the clients' time budget. It never runs before this method returns."""
         ...
 
     def send(self, message: Mapping[str, Any], *more: Mapping[str, Any]) -> None:
-        """Send a message, or several events with one system call."""
+        """Send one or more messages to the client with a single system call."""
         ...
 
     def forget_subscription(self, ident: int) -> None:
@@ -76,7 +76,10 @@ class Client(Protocol):
 
 
 class Subscription(ABC):
-    """One stream, from its request until it is closed. Events are held back until the first `flush`."""
+    """An event stream to a client, from the request until it is closed.
+
+    Events are held back until the first `flush`.
+    """
 
     answer: Mapping[str, int] = {}
     """Fields of the response in addition to the subscription's id."""
@@ -104,7 +107,10 @@ class Subscription(ABC):
 
 
 class EventQueue(Subscription):
-    """Streams the events that a source pushes, in order, each at most once. cancel: unsubscribes from the source."""
+    """Streams the events from a source to a client, in order and each at most once.
+
+    cancel: the function that unsubscribes from the source.
+    """
 
     def __init__(self, client: Client, ident: int) -> None:
         super().__init__(client, ident)

@@ -1,8 +1,8 @@
 """Limits the time that the event loop spends on clients before it serves the ring again.
 
-Without a common limit, many clients together could keep the loop busy until this node misses its turn on the ring.
-Clients that may only read share a budget with pauses, because every local user may connect, and the daemon usually has
-real-time priority. All other clients share a budget without pauses.
+Without a shared limit, many clients together could keep the loop busy until this node misses its turn on the ring.
+Read-only clients share one time budget, which pauses after each turn. The pauses are needed because any local user may
+connect, and the daemon usually has real-time priority. All other clients share a second budget, which has no pauses.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _MIN_PAUSE = 0.001  # the resolution of the event loop's timers
 
 
 class TimeBudget:
-    """Runs callbacks in the order in which they were added, in one short turn per iteration of the event loop.
+    """Runs queued callbacks in order, for one short turn in each iteration of the event loop.
 
     rest:  the pause after each turn, as a multiple of the turn's duration.
     clock: returns the time in seconds.
@@ -45,7 +45,10 @@ class TimeBudget:
             self._schedule()
 
     def charge_turn(self) -> None:
-        """End the turn, and charge it for work that the running callback has started outside this budget."""
+        """End the current turn, and add a fixed amount to the time that it has used.
+
+        The added time accounts for work that the running callback has started, but that runs outside this budget.
+        """
         self._charged += _CHARGE
 
     def _schedule(self) -> None:

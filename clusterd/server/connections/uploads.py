@@ -16,7 +16,10 @@ PIECE_BYTES = INLINE_BYTES
 
 
 class Contents:
-    """Collects the pieces of a file from one client. most: size limit in bytes; 0 for clients that may not write."""
+    """Collects the pieces of a file that one client is uploading.
+
+    most: the size limit in bytes; 0 for clients without write permission.
+    """
 
     __slots__ = ("_pieces", "_size", "most")
 
@@ -26,7 +29,10 @@ class Contents:
         self._size = 0
 
     def add(self, piece: bytes) -> None:
-        """Add the next piece. Raises FrameError if it exceeds a limit, or follows the last piece of a file."""
+        """Add the next piece of the file.
+
+        Raises FrameError if the piece is empty, exceeds a size limit, or arrives after the file's last piece.
+        """
         self._size += len(piece)
         ended = bool(self._pieces) and len(self._pieces[-1]) < PIECE_BYTES
         if ended or not piece or len(piece) > PIECE_BYTES or self._size > self.most:

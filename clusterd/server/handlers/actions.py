@@ -1,7 +1,8 @@
 """Decides which requests belong in the audit log, and describes them in words.
 
-Every operation that needs more than read permission is recorded, unless it is declared as `unrecorded`. An operation
-without an `action` is listed by name. Only names, paths and roles are taken from a request; its data may be secret.
+Every operation that needs more than read permission is recorded, unless it is declared as `unrecorded`. If an operation
+defines no `action` text, the log shows its name. Only names, paths and roles are taken from a request, because its data
+may be secret.
 """
 
 from __future__ import annotations
@@ -51,20 +52,23 @@ Answer = Mapping[str, Any] | None
 
 
 class Action(NamedTuple):
-    """Something that a caller does. text: starts with the infinitive of a verb."""
+    """An action to record in the audit log.
+
+    text: the description, starting with a verb in its base form, such as "remove".
+    """
 
     topic: Topic
     text: str
 
     @property
     def done(self) -> str:
-        """The text in the past tense."""
+        """The description of the action in the past tense."""
         verb, _, rest = self.text.partition(" ")
         return f"{_PAST.get(verb, verb.removesuffix('e') + 'ed')} {rest}"
 
 
 def is_changing(operation: Operation) -> bool:
-    """Return True if an operation's declaration requires an audit log entry for every caller."""
+    """Return True if this operation is declared to need an audit log entry, regardless of who calls it."""
     return operation.permission not in ("read", "group") and not operation.unrecorded
 
 
@@ -73,7 +77,10 @@ def is_secret(path: str) -> bool:
 
 
 def topic_of(path: str) -> Topic | None:
-    """Return the audit log topic for changes to this path, or None if changes by local programs are not recorded."""
+    """Return the audit log topic for changes to this path.
+
+    Return None if changes that local programs make to this path are not recorded.
+    """
     if not is_reserved(path):
         return None
     if is_secret(path):
@@ -84,7 +91,7 @@ def topic_of(path: str) -> Topic | None:
 
 
 def may_matter(operation: Operation, request: Request, remote: bool) -> bool:
-    """Return False for most requests that need no audit log entry. This check runs on every request, so it is fast."""
+    """Return True if a request may need an audit log entry. This is a fast pre-check that runs on every request."""
     if isinstance(request, FileChange | Transaction):
         return remote or any(map(topic_of, request.touched()))
     if isinstance(request, SendToGroup):
@@ -95,9 +102,9 @@ def may_matter(operation: Operation, request: Request, remote: bool) -> bool:
 
 
 def describe(operation: Operation, request: Request, answer: Answer, remote: bool, trusted: bool) -> Iterator[Action]:
-    """Yield the actions that a request has performed, or would have performed.
+    """Yield audit log actions for what a request did or, if it failed, what it tried to do.
 
-    remote:  True if the request came over the network. Otherwise, reads, leases and status values are omitted.
+    remote:  True if the request came over the network. If False, reads, leases and status values are omitted.
     trusted: True if the request came from root or the daemon's user on this host.
     """
     if isinstance(request, FileChange | Transaction):
@@ -121,7 +128,7 @@ def describe(operation: Operation, request: Request, answer: Answer, remote: boo
 
 
 def _configuration_changes(what: str, answer: Answer) -> Iterator[Action]:
-    """Yield configuration changes, split over enough log entries that a long list cannot hide any of them."""
+    """Yield audit log actions for a configuration change. A long list of changes is split so that none is cut off."""
     if answer is None:
         yield Action("change", what)
         return
@@ -179,7 +186,10 @@ def _name(path: str) -> str:
 
 
 def _rights(part: PathRequest) -> str:
-    """Describe the role and second factor that a write gives to a user or token, in parentheses, or return ""."""
+    """Return a log suffix such as " (role admin, no second factor)" for a write to a user or token file.
+
+    Return "" for any other change.
+    """
     data = getattr(part, "data", b"")
     if part.path != JOIN_PASSWORD and part.path.rpartition("/")[0] not in (WEB_USERS, API_TOKENS):
         return ""
@@ -198,9 +208,9 @@ def _short(path: str) -> str:
 
 
 def _guest_requests(messages: list[bytes], trusted: bool) -> Iterator[Action]:
-    """Yield an action for each guest request in these messages (guests/cluster/calls.py).
+    """Yield an audit log action for each request to the guest service in these messages (guests/cluster/calls.py).
 
-    Calls between the services themselves name no user, and are skipped.
+    Calls from one node's guest service to another's are skipped. They are recognized because they name no user.
     """
     for data in messages:
         if trusted and b"request" not in data[:64]:
@@ -221,6 +231,6 @@ def _guest_requests(messages: list[bytes], trusted: bool) -> Iterator[Action]:
 
 
 def known_name(name: str, folder: str, exists: Callable[[str], bool]) -> str:
-    """Return the name of a user or token if it exists in this folder and is a plain word, else ""."""
+    """Return `name` if it is a plain word and a user or token with that name exists in `folder`; otherwise ""."""
     is_plain = name.isascii() and name.translate(str.maketrans("", "", "_.-")).isalnum()
     return name if is_plain and ((name, folder) == ("admin", WEB_USERS) or exists(f"{folder}/{name}")) else ""

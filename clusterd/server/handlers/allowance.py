@@ -1,4 +1,4 @@
-"""Limits how often something may happen, separately for each key: a token bucket."""
+"""Limits the rate of events with a separate token bucket for each key."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ MAX_KEYS = 4096
 
 
 class Allowance:
-    """Allows each key `burst` events at once, and then one every `interval` seconds.
+    """Allows a burst of `burst` events per key, and after that one event every `interval` seconds.
 
     If there are more than MAX_KEYS keys, the least recently used key is dropped, which resets its limit.
     """
@@ -19,7 +19,10 @@ class Allowance:
         self._full_at: dict[Hashable, float] = {}  # key -> when its whole burst is available again
 
     def take(self, key: Hashable, now: float) -> bool:
-        """Return True if the key may have an event now, and count it. now: monotonic seconds."""
+        """Count an event for `key` and return True. Return False instead if the key has reached its limit.
+
+        now: the monotonic time in seconds.
+        """
         full_at = max(self._full_at.pop(key, now), now)
         allowed = full_at - now <= (self._burst - 0.999) * self._interval  # not 1, because of rounding
         self._full_at[key] = full_at + self._interval * allowed

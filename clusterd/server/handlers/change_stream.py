@@ -4,8 +4,8 @@ The stream needs no queue. It stores the last revision it has sent, and reads ne
 client is ready for them. A change is missed only if the store no longer has it, or if the whole tree has been
 replaced.
 
-While the tree is unreadable, the stream waits, because a restarted node may not yet know which of its last writes are
-committed. Clients can therefore resume their streams as soon as the daemon has restarted.
+After a restart, the tree is unreadable until the node knows which of its last writes are committed. During that time,
+the stream waits instead of failing. Clients can therefore resume their streams as soon as the daemon has restarted.
 """
 
 from __future__ import annotations
@@ -24,7 +24,11 @@ class ChangeStream(Subscription):
     """Streams the changes below `path`, starting after revision `after`."""
 
     def __init__(self, client: Client, ident: int, node: NodeHandlers, path: str, after: int) -> None:
-        """Raise Compacted if the next changes are no longer kept, and BadArgument if `after` is ahead of the tree."""
+        """Start the stream after revision `after`.
+
+        Raises Compacted if the store no longer has the changes that follow this revision.
+        Raises BadArgument if this revision is newer than the tree's.
+        """
         super().__init__(client, ident)
         self.answer = {"revision": after}
         self._node = node
@@ -41,7 +45,7 @@ class ChangeStream(Subscription):
     def _schedule(self) -> None:
         """Read the changes in the next event loop iteration, because the store may be in the middle of an update.
 
-        A client that does not read costs nothing: its connection calls `flush` when it resumes.
+        Nothing is scheduled while the client is not reading. Its connection calls `flush` when the client resumes.
         """
         if self._open and not self._scheduled and self._client.writable:
             self._scheduled = True
@@ -76,9 +80,9 @@ class ChangeStream(Subscription):
                 self._send_event(seen)
 
     def _covers(self, path: str | None) -> bool:
-        """Return True if a change to this entry affects the watched path.
+        """Return True if a change at `path` affects the watched path.
 
-        This is true of the path itself, everything below it, and its parent directories.
+        That is the case if `path` is the watched path, lies below it, or is one of its parent directories.
         """
         if path is None:
             return False

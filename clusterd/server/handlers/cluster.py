@@ -26,7 +26,10 @@ _POLL = 0.02
 
 
 class Administration:
-    """Carries out cluster changes for local clients. write_log: adds an entry to the cluster log."""
+    """Carries out cluster changes for local clients.
+
+    write_log: adds an entry to the cluster log.
+    """
 
     def __init__(self, context: HandlerContext, write_log: Callable[[str, str, str, int, int], LogWritten]) -> None:
         self._context = context
@@ -53,14 +56,18 @@ class Administration:
         return self._views.quorum()
 
     def cancel_wait(self) -> None:
-        """Let the cluster continue without the nodes that it waits for because of `wait_for_all`. Raises Refused."""
+        """Stop waiting for the absent nodes that `wait_for_all` requires, so that the cluster can continue.
+
+        Raises Refused.
+        """
         self._in_cluster()
         self._driver.call_core(self._node.cancel_wait_for_all)
 
     async def reload(self, dry_run: bool = False) -> Reloaded:
         """Read the configuration file, and activate it on all members or on none.
 
-        Raises NoQuorum, OutcomeUnknown, and ConfigRefused with all problems.
+        Raises ConfigRefused, listing all problems, if the configuration is rejected. Raises NoQuorum if this node has
+        no quorum, and OutcomeUnknown if the result is uncertain.
         """
         self._in_cluster()
         text = self._context.host.read_config()
@@ -73,10 +80,10 @@ class Administration:
             self._node.active_config.check_edit(text, self._context.host.config_name, rename)
 
     async def configure(self, text: bytes, version: int, dry_run: bool) -> Reloaded:
-        """Apply a new configuration text that is based on configuration `version`.
+        """Activate a new configuration text that was derived from configuration `version`.
 
-        dry_run: only return what the text would change.
-        Raises Conflict if `version` is no longer active, and the errors of `reload`.
+        dry_run: if True, only return what the text would change.
+        Raises Conflict if `version` is no longer active. Can also raise the same errors as `reload`.
         """
         self._in_cluster()
         present = self._node.active_config.config
@@ -92,7 +99,8 @@ class Administration:
     async def _preview(self, text: bytes) -> Reloaded:
         """Return the changes that this configuration would make.
 
-        Raises NoQuorum, and ConfigRefused with all objections.
+        Raises NoQuorum if this node has no quorum.
+        Raises ConfigRefused, listing all objections, if the configuration would be rejected.
         """
         if text == self._node.active_config.config.text:
             version = self._node.active_config.config.config_version
@@ -132,12 +140,15 @@ class Administration:
         }
 
     async def config_confirmed(self) -> Confirmed:
-        """Wait until the unconfirmed change, if any, is kept or rolled back. Raises NoQuorum."""
+        """Wait until the configuration on trial, if any, is kept or rolled back. Raises NoQuorum."""
         self._context.require_staying()
         return await self._pending.trial_end()
 
     async def config_back(self, dry_run: bool = False) -> Reloaded:
-        """Roll back the unconfirmed change. Raises Refused if there is none, and the same errors as `reload`."""
+        """Roll back the configuration change that is still unconfirmed.
+
+        Raises Refused if there is no such change. Can also raise the same errors as `reload`.
+        """
         self._in_cluster()
         text = self._node.trial_coordinator.rollback_text()
         return await self._preview(text) if dry_run else await self.activate(text)
@@ -148,9 +159,11 @@ class Administration:
         return await self._recovering.survey()
 
     async def recover(self, members: list[int], revision: int, who: str, pid: int) -> Recovered:
-        """Recover the cluster with these members and this node's tree at `revision`, abandoning all other nodes.
+        """Recover the cluster with only the given members, abandoning all other nodes.
 
-        Raises Refused, OutcomeUnknown, and Conflict if the members or the revision have changed.
+        The recovered cluster uses this node's tree, which must be at `revision`.
+        Raises Conflict if the members or the revision have changed. Raises Refused if recovery is not allowed, and
+        OutcomeUnknown if the result is uncertain.
         """
         self._in_cluster()
         return await self._recovering.run(members, revision, who, pid)

@@ -30,12 +30,12 @@ _MAX_NAME = 63  # of a host
 
 
 class ClusterProblems:
-    """Updates the list of problems every second from `start` until `close`.
+    """Maintains the list of cluster problems, updating it every second once `start` has been called.
 
     version:   this daemon's version.
-    status:    returns this node's status, for which it calls `find`.
-    now:       returns the time on the cores' clock.
-    unix_time: converts a time on the cores' clock to Unix time.
+    status:    returns this node's status. It calls `find` to fill in the problems.
+    now:       returns the time on the clock that the protocol cores use.
+    unix_time: converts a time on that clock to Unix time.
     """
 
     def __init__(
@@ -70,7 +70,10 @@ class ClusterProblems:
         self._logged: set[str] = set()
 
     def start(self, tasks: Repeater, set_value: Callable[[str, bytes], None], log: Log) -> None:
-        """Update the list now, and then every second. set_value: sets a status value; may raise Refused."""
+        """Update and publish the list of problems now, and then every second.
+
+        set_value: sets a status value; may raise Refused.
+        """
         tasks.every(INTERVAL, lambda: self._publish(set_value, log), first=0)
 
     def _publish(self, set_value: Callable[[str, bytes], None], log: Log) -> None:
@@ -85,18 +88,21 @@ class ClusterProblems:
                 log.warning(f"duplicates: {text}")
 
     def set_own(self, check: str, problem: Problem | None) -> None:
-        """Set this node's problem for one check, or None if there is none."""
+        """Set the problem that one check has found on this node. Pass None to clear it."""
         if problem is None:
             self._own.pop(check, None)
         else:
             self._own[check] = problem
 
     def on_join_refused(self, name: str) -> None:
-        """Report that another program has tried to add this node (foreign_joins.py)."""
+        """Report the refused attempt of another program to add the node `name` (foreign_joins.py)."""
         self._refused_join = name[:_MAX_NAME], self._now() + REFUSED_JOIN_TIME
 
     def find(self, status: Status) -> list[Problem]:
-        """Return the problems of the cluster, worst first. status: this node's current status."""
+        """Return the cluster's problems, most severe first.
+
+        status: this node's current status.
+        """
         offline = any(not node["online"] for node in status["nodes"])
         rows = self._node.endpoint.path_rows(self._now()) if offline else []
         paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
@@ -126,7 +132,7 @@ class ClusterProblems:
         return self._onsets.date(problems.sort_problems(found), status["time"])
 
     def update(self) -> bytes:
-        """Update the list. Return this node's report for the other nodes."""
+        """Update the list of problems. Return this node's encoded report for the other nodes."""
         node, config = self._node, self._node.active_config.config
         members = node.configuration.members if node.configuration is not None else (node.me,)
         own = self._own_report(members)
@@ -168,7 +174,10 @@ class ClusterProblems:
         return "The other nodes are restoring it: try again, or use one of them"
 
     def _store_problems(self, members: list[int]) -> Iterator[Problem]:
-        """Yield the current problems of damaged stores and failed disks, uncached so that a recovery shows at once."""
+        """Yield a problem for each member with a damaged store or failed disk.
+
+        The result is not cached, so a problem disappears as soon as the member has recovered.
+        """
         node = self._node
         for member in members or [node.me]:
             if (state := node.node_status.get_value(member, STORE_STATE_KEY)) is not None:
@@ -222,7 +231,7 @@ class ClusterProblems:
         return [problems.refused_join_problem(me, name, next(iter(nodes[me].addresses.values())))]
 
     def _filtered_link(self, row: PathRow) -> Problem:
-        """Return the problem of a link that is up but drops packets because of their length."""
+        """Return the problem entry for a link that is up but drops packets of certain lengths."""
         me = self._node.active_config.config.name_of(self._node.me)
         text = f"link {row.link} from {me} to {row.name}: {row.reason}"
         fix = "Find the firewall rule, tunnel or switch that drops these packets"

@@ -2,8 +2,8 @@
 
 A write to the file is a request to change the configuration (clusterd/reconfig/tree_requests.py). First, all members
 check and activate the new text, as with `clusterctl config reload`. Then the tree is changed as requested, and the
-client
-receives a response. A refused request changes nothing on any node. Changes to other files go straight to the store.
+client receives a response. A refused request changes nothing on any node. Changes to other files go straight to the
+store.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ from transport.io.failures import log_exception
 
 
 class ConfigFileWrites:
-    """Carries out writes to the tree, including those to corosync.conf. barrier: see `Barriers.confirm`."""
+    """Carries out writes to the tree, including writes to corosync.conf.
+
+    barrier: waits until all completed writes are visible on this node (see `Barriers.confirm`).
+    """
 
     def __init__(self, context: HandlerContext, proposals: Proposals, barrier: Callable[[], Awaitable[None]]) -> None:
         self._loop = context.loop
@@ -45,7 +48,7 @@ class ConfigFileWrites:
         self._running: dict[bytes, asyncio.Task[Outcome]] = {}
 
     async def put(self, ident: OperationId, path: str, data: Content, condition: int | None, mtime: int = 0) -> Outcome:
-        """Write a whole file. Raises StagingGone, and the same errors as `run`."""
+        """Write a whole file. Can raise StagingGone in addition to the errors of `run`."""
         operation = Operation(ident.id, Kind.PUT, path, condition=condition, since=ident.since, time=mtime)
         if self._host.local or not may_change_config(operation):
             return await self._proposals.put(ident, path, data, condition, mtime)
@@ -53,19 +56,19 @@ class ConfigFileWrites:
         return await self._run_both_steps(operation, ident)
 
     async def run(self, operation: Operation, ident: OperationId) -> Outcome:
-        """Carry out an operation and return its outcome.
+        """Carry out an operation on the tree, and return its outcome.
 
-        Raises ConfigRefused with all objections to the configuration, OutcomeUnknown, or the matching error if the
-        operation is refused for another reason.
+        Raises ConfigRefused, listing all objections, if the new configuration is rejected. Raises OutcomeUnknown if the
+        result is uncertain. Any other refusal raises the error that corresponds to its reason.
         """
         if self._host.local or not may_change_config(operation):
             return await self._proposals.run(operation, ident)
         return await self._run_both_steps(operation, ident)
 
     async def _run_both_steps(self, operation: Operation, ident: OperationId) -> Outcome:
-        """Activate the new configuration and change the tree, even if the client disconnects.
+        """Activate the new configuration, then change the tree. Finish both steps even if the client disconnects.
 
-        A repeated request waits for the same task.
+        If the client repeats the request, wait for the task that is already running.
         """
         task = self._running.get(ident.id)
         if task is None:
@@ -123,7 +126,7 @@ class ConfigFileWrites:
         return replica.is_readable() and replica.state.outcome(ident.id) is not None
 
     async def _remove_leftovers(self, refused: Operation, text: bytes) -> None:
-        """Remove what was left behind by another program's refused attempt to add a node (foreign_joins.py)."""
+        """Remove the files that another program left behind when it failed to add a node (foreign_joins.py)."""
         state = self._node.replica.state
         if parts := find_leftovers(state, refused, text, self._node.active_config.config):
             ident = parse_operation_id(f"{os.urandom(16).hex()}-{state.index:x}")

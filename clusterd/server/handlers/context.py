@@ -42,11 +42,17 @@ class DaemonServices(Protocol):
     keyring: Keyring
 
     def read_state(self, name: str) -> bytes | None:
-        """Return the content of a state file, or None if it is missing or unreadable. Blocks: only for startup."""
+        """Return the content of a state file, or None if it is missing or unreadable.
+
+        This call blocks, so use it only during startup.
+        """
         ...
 
     def write_state(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
-        """Replace a state file in the background. done: called once it is on disk."""
+        """Replace a state file in the background.
+
+        done: called once the new content is on disk.
+        """
         ...
 
     def read_config(self) -> bytes:
@@ -54,11 +60,14 @@ class DaemonServices(Protocol):
         ...
 
     def config_refused(self, reasons: tuple[str, ...]) -> None:
-        """Log why a configuration was refused. A program that uses the mounted file system receives only an errno."""
+        """Log why a configuration was refused.
+
+        A program that writes the configuration through the mount receives only an errno, not the reasons.
+        """
         ...
 
     def config_written(self, version: int) -> None:
-        """Add a local client's configuration change to the cluster log, because editors do not log it."""
+        """Record in the cluster log that a local client, such as a text editor, has changed the configuration."""
         ...
 
     async def discarded(self) -> list[DiscardedItem]: ...
@@ -67,7 +76,7 @@ class DaemonServices(Protocol):
     def list_programs(self) -> Programs: ...
     def set_cuts(self, cuts: list[Cut]) -> None: ...
     def send_probes(self, link: LinkId, address: Address, run: list[bytes]) -> None:
-        """Send datagrams from this node's socket for a link. Several datagrams are sent as one batch (a train)."""
+        """Send probe datagrams from this node's socket on `link`, as a single batch (a packet train)."""
         ...
 
 

@@ -32,7 +32,10 @@ _OFF: QuorumDevice = {
 
 
 def device_status(node: Node, unix_time: Callable[[float], float]) -> QuorumDevice | None:
-    """Return the quorum device, or None if none is configured. unix_time: converts a time on the cores' clock."""
+    """Return the status of the quorum device, or None if no device is configured.
+
+    unix_time: converts a time on the protocol cores' clock to Unix time.
+    """
     config, status = node.active_config.config, node.votequorum.status()
     if not config.quorum.device:
         return None
@@ -62,7 +65,7 @@ def device_status(node: Node, unix_time: Callable[[float], float]) -> QuorumDevi
 
 
 def device_column(node: Node) -> dict[NodeId, str]:
-    """Return the column `Qdevice` of corosync-quorumtool for each member, or {} if no quorum device is configured."""
+    """Return each member's value for corosync-quorumtool's `Qdevice` column; {} if no quorum device is configured."""
     if not node.active_config.config.quorum.device:
         return {}
     return {member: _describe_flags(flags) for member, flags in node.votequorum.status().device_flags.items()}

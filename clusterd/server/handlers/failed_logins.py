@@ -1,7 +1,8 @@
 """Writes failed logins to this node's journal, and a summary of them to the audit log.
 
-An attacker can cause any number of failed logins, so they change nothing in the cluster, and their log lines are
-rate-limited. The format of these lines must not change, because packaging/fail2ban/clusterd.conf matches them.
+An attacker can cause any number of failed logins. A failed login therefore changes nothing in the cluster, and the
+journal lines are rate-limited. The format of these lines must not change, because packaging/fail2ban/clusterd.conf
+matches them.
 """
 
 from __future__ import annotations
@@ -45,9 +46,10 @@ class FailedLogins:
     def add(self, address: str, method: str, user: str) -> None:
         """Report a failed login.
 
-        address: an IP address, or "" for a local caller.
-        method:  a fixed word for the kind of secret.
-        user:    the name of an existing user or token, or "". Any other name may be a password in the wrong field.
+        address: the caller's IP address, or "" for a local caller.
+        method:  a fixed keyword that identifies the kind of credential.
+        user:    the name of an existing user or token, or "". Never pass an unknown name, because it may be a password
+                 that was typed into the wrong field.
         """
         address, now = address or "-", self._clock()
         if self._per_address.take(address, now) and self._in_all.take(None, now):

@@ -1,8 +1,8 @@
 """Gives local clients access to the replicated tree. A write waits for its outcome; a read sees a single revision.
 
-Clients choose the operation ids: 32 hex digits, a dash and a `log_index` in hex. An operation that is repeated under
-the same id is carried out at most once. If the id lacks the dash and the index, this is guaranteed only within 65,536
-log records.
+Clients choose their own operation ids. An id consists of 32 hex digits, a dash, and the node's `log_index` in hex. An
+operation that is repeated with the same id is carried out at most once. For an id without the dash and the index, this
+guarantee holds only for the next 65,536 log records.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ from transport.errors import BadArgument, NoQuorum, TooLarge
 class LocalFiles:
     """Reads and changes the tree for local clients. The daemon passes events to `proposals` and `barriers`.
 
-    history: returns an id that changes whenever earlier revisions become meaningless.
+    history: returns the id of the tree's history. The id changes whenever earlier revision numbers lose their meaning.
     """
 
     def __init__(self, context: HandlerContext, reopening: Reopening, history: Callable[[], str]) -> None:
@@ -76,7 +76,7 @@ class LocalFiles:
             self._driver.call_core(self._node.propose, operation)
 
     def _share(self) -> Share:
-        """Return this node's share of the staging limits. All configured nodes have equal shares."""
+        """Return this node's share of the limits on pending uploads. All configured nodes have equal shares."""
         limits, nodes = self._node.replica.state.limits, len(self._node.active_config.config.transport.nodes)
         return Share(limits.staging_bytes // nodes, limits.staging_count // nodes)
 
@@ -85,7 +85,7 @@ class LocalFiles:
     def start_put(
         self, path: str, data: Content, if_revision: int | None, operation_id: str
     ) -> LaterAnswer | Coroutine[None, None, Written]:
-        """Write a file like `put`, but avoid creating an asyncio task if it is a small, ordinary file."""
+        """Write a file as `put` does, but avoid creating an asyncio task for a small, ordinary file."""
         if isinstance(data, bytes) and len(data) <= INLINE_BYTES:
             ident = parse_operation_id(operation_id)
             operation = Operation(ident.id, Kind.PUT, path, data, condition=if_revision, since=ident.since)
@@ -105,9 +105,9 @@ class LocalFiles:
         return _written(path, len(data), outcome)
 
     async def write(self, path: str, offset: int, data: bytes, truncate: bool, operation_id: str) -> Written:
-        """Write to an existing file. A gap before `offset` is filled with zeros.
+        """Write `data` at `offset` in an existing file. Any gap before `offset` is filled with zeros.
 
-        truncate: end the file after `data`.
+        truncate: if True, truncate the file at the end of the written data.
         """
         flags = Flag.TRUNCATE if truncate else Flag.NONE
         outcome = await self._run(operation_id, Kind.WRITE, path, data=data, offset=offset, flags=flags)
@@ -115,15 +115,20 @@ class LocalFiles:
         return _written(path, entry.size if entry is not None else offset + len(data), outcome)
 
     async def rm(self, path: str, recursive: bool, operation_id: str) -> Changed:
-        """Remove a file or directory. `recursive` allows a non-empty directory. Raises NoSuchEntry, NotEmpty."""
+        """Remove a file or directory.
+
+        recursive: if True, also remove a directory that is not empty.
+        Raises NoSuchEntry if the path does not exist, and NotEmpty for a non-empty directory without `recursive`.
+        """
         flags = Flag.RECURSIVE if recursive else Flag.NONE
         outcome = await self._run(operation_id, Kind.DELETE, path, flags=flags)
         return {"path": path, "revision": revision_of(outcome)}
 
     async def mkdir(self, path: str, parents: bool, operation_id: str) -> Changed:
-        """Create a directory. Raises Exists.
+        """Create a directory. Raises Exists if the path already exists.
 
-        parents: also create missing parents. If the directory exists, return its revision instead of raising Exists.
+        parents: if True, also create missing parents. An existing directory is then not an error, and its revision is
+                 returned.
         """
         flags = Flag.PARENTS if parents else Flag.NONE
         outcome = await self._run(operation_id, Kind.MKDIR, path, flags=flags)
@@ -137,7 +142,7 @@ class LocalFiles:
     def start_transaction(
         self, conditions: list[tuple[str, int]], parts: list[Part], operation_id: str
     ) -> LaterAnswer | Coroutine[None, None, Done]:
-        """Run a transaction like `transaction`, but avoid creating an asyncio task for small, ordinary changes."""
+        """Do the same as `transaction`, but avoid creating an asyncio task for small, ordinary changes."""
         if all(isinstance(part.data, bytes) and len(part.data) <= INLINE_BYTES for part in parts):
             ident = parse_operation_id(operation_id)
             operation = transaction(parts, conditions, ident.id)
@@ -151,9 +156,9 @@ class LocalFiles:
         return self.transaction(conditions, parts, operation_id)
 
     async def transaction(self, conditions: list[tuple[str, int]], parts: list[Part], operation_id: str) -> Done:
-        """Carry out all parts in order, or none of them.
+        """Carry out all parts of a transaction in order, or none of them.
 
-        conditions: (path, revision that the entry must have before the first part).
+        conditions: (path, revision) pairs. Each path must have that revision before the first part is carried out.
         """
         ident = parse_operation_id(operation_id)
         first = parts[0]
@@ -179,7 +184,7 @@ class LocalFiles:
         return await self.run(text, Operation(b"", kind, path, data, to=to, offset=offset, flags=flags))
 
     async def run(self, text: str, operation: Operation) -> Outcome:
-        """Carry out an operation under a client's operation id."""
+        """Carry out an operation on the tree. `text` is the operation id that the client has chosen."""
         ident = parse_operation_id(text)
         operation.id, operation.since = ident.id, ident.since
         return await self._changes.run(whole_move(self._node.replica.state, operation), ident)
@@ -198,8 +203,9 @@ class LocalFiles:
     def step(self, known: Mapping[str, Any] | None, mark: Mark) -> Step:
         """Return the update that brings a client's copy of the tree up to date.
 
-        known: the copy's last `mark`. If it is None or from another history, the update contains the whole tree.
-        mark:  the result of `mark` for the current tree.
+        known: the tree state that the client last received. If it is None or has a different history id, the update
+               contains the whole tree.
+        mark:  the current tree state, as returned by the `mark` method.
         """
         state = self._node.replica.state
         if state.limits.level < FILES_LEVEL:  # mounted file systems keep copies and need all features of the store
@@ -207,10 +213,10 @@ class LocalFiles:
         return step(state, known, mark)
 
     async def cat(self, path: str, linearizable: bool) -> FileData:
-        """Return a file.
+        """Return the content and metadata of a file.
 
-        linearizable: first wait for a read barrier, so that all completed writes are visible. Raises NoQuorum if the
-                      barrier cannot be confirmed.
+        linearizable: if True, first wait for a read barrier, so that all completed writes are visible.
+        Raises NoQuorum if the barrier cannot be confirmed.
         """
         if linearizable:
             await self.barriers.confirm()
@@ -220,7 +226,10 @@ class LocalFiles:
         return _file(state.stat(path))
 
     async def read_files(self, paths: list[str], linearizable: bool) -> Files:
-        """Return several files at one revision. Raises TooLarge if they exceed MAX_BATCH bytes."""
+        """Return several files, all from the same revision of the tree.
+
+        Raises TooLarge if their total size exceeds MAX_BATCH bytes.
+        """
         if linearizable:
             await self.barriers.confirm()
         self._context.require_readable()
@@ -257,7 +266,8 @@ class LocalFiles:
     def changes_since(self, after: int, limit: int) -> list[Change]:
         """Return at most `limit` changes that follow revision `after`, in order.
 
-        Raises Compacted if any of these changes are no longer kept, and BadArgument if `after` is ahead of the tree.
+        Raises Compacted if the store no longer has all of these changes.
+        Raises BadArgument if `after` is newer than the tree's revision.
         """
         state = self._node.replica.state
         if after > state.revision:
@@ -282,7 +292,7 @@ class LocalFiles:
         }
 
     async def read_discarded(self, ident: str, path: str) -> Quarantined:
-        """Return the files of a quarantined item, or the content of one of them."""
+        """List the files in a quarantined item or, if `path` is given, return the content of that file."""
         return await self._context.host.read_discarded(ident, path)
 
     def outcome(self, operation_id: str) -> OutcomeShape:

@@ -1,8 +1,9 @@
-"""Finds what other programs leave behind when they fail to add a node.
+"""Finds the files that other programs leave behind when they fail to add a node.
 
-Proxmox VE's `pvecm addnode`, which also serves its join wizard, creates the directories of the new node, writes
-`corosync.conf.new` and renames it to `corosync.conf`. clusterd refuses this, because the node has no identity
-(clusterd/config/newcomers.py). The program then ends without removing the directories and the file.
+Proxmox VE adds nodes with `pvecm addnode`, which its join wizard also uses. This command creates the new node's
+directories, writes `corosync.conf.new`, and renames that file to `corosync.conf`. clusterd refuses the rename, because
+the new node has no identity (clusterd/config/newcomers.py). The command then exits, leaving the directories and
+`corosync.conf.new` behind.
 """
 
 from __future__ import annotations
@@ -16,7 +17,9 @@ from clusterd.paths import CONFIGURATION, node_folder
 
 
 def find_leftovers(state: TreeState, refused: Operation, text: bytes, active: ClusterConfig) -> list[Part]:
-    """Return the deletions to carry out after a refused change. They remove nothing that a user could miss.
+    """Return the deletions that clean up after another program's refused attempt to add a node.
+
+    Only the rejected configuration file and directories that contain no files are deleted.
 
     refused: the operation that would have changed corosync.conf.
     text:    the content that the file would have had.

@@ -1,8 +1,8 @@
 """Passes messages of local group members to the ring.
 
-Messages sent in the same event loop iteration are passed to the ring together and share packets. Only the first two
-may skip this batching, if their senders have nothing more to send. While the ring has no room, messages wait in order
-of arrival. At most TURN waiting messages are passed at a time, so that they do not delay the token.
+Messages sent in the same event loop iteration are batched, so that they share packets. The first two messages of an
+iteration may be sent at once instead, if their senders have nothing more to send. While the ring has no room, messages
+wait in order of arrival. At most TURN waiting messages are passed at a time, so that they do not delay the token.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ MESSAGE_COST = 64
 
 @dataclass(slots=True, eq=False)
 class _Request:
-    """Messages that wait until the ring has accepted them all."""
+    """The messages of one send request, queued until the ring has accepted all of them."""
 
     group: bytes
     pid: int
@@ -53,13 +53,15 @@ class GroupSenders:
         self._last_sender = b"", 0  # the group and the process of the last message that was passed on without a turn
 
     async def send_group(self, group: bytes, pid: int, messages: list[bytes], timeout: float) -> Sent:
-        """Send messages to all members of `group`, including the sender.
+        """Send messages to all members of `group`, including the sender. Return once the ring has accepted them.
 
-        The order of calls and messages is preserved. Returns when the ring has accepted all messages. If the ring has
-        no room, waits for up to `timeout` seconds.
+        The order of calls and messages is preserved. If the ring has no room, wait for up to `timeout` seconds.
 
-        If nothing has been sent, raises BadArgument (the process is not a member), TooLarge, QueueFull or NoQuorum. If
-        only some of the messages have been sent, raises SentInPart.
+        Raises SentInPart if only some of the messages have been sent. The following errors mean that nothing was sent:
+        - BadArgument: the process is not a member of the group.
+        - TooLarge: a message exceeds the size limit.
+        - QueueFull: too much data is already waiting, or the timeout has expired.
+        - NoQuorum: this node is leaving the cluster.
         """
         self._context.require_staying()
         self._node.groups.check_member(group, pid)
@@ -91,11 +93,14 @@ class GroupSenders:
     def send_directly(
         self, group: bytes, pid: int, payload: bytes | memoryview, fragment: bool = False, more: bool = False
     ) -> asyncio.Future[None] | None:
-        """Send one message. Return None if the ring has accepted it at once, otherwise queue it and return a future.
+        """Send one message to a group. Return None if the ring accepts it immediately.
 
-        The future completes when the ring accepts the message, or fails with Refused. Until then, the caller must not
-        send another message. Cancelling the future drops the message. Raises Refused.
-        more: True if the sender has further requests. Otherwise, the sender may be waiting for this message.
+        Otherwise, queue the message and return a future. The future completes when the ring accepts the message, or
+        fails with Refused. Until then, the caller must not send another message. Cancelling the future drops the
+        message. The call itself can also raise Refused.
+
+        more: True if the sender has further requests. If False, the sender may be waiting for this message, so the
+              message is sent without batching where possible.
         """
         self._context.require_staying()
         if not (more or self._turn_due or self._requests) and self._node.group_room():
@@ -125,14 +130,14 @@ class GroupSenders:
             _finish(request := self._requests.popleft(), _error_of(request, error))
 
     def on_room(self) -> None:
-        """Continue with the waiting messages, because the ring has room again."""
+        """Resume sending the queued messages, now that the ring has room again."""
         if self._turn_due:
             self._had_room = True
         elif self._requests:
             self._start_turn()
 
     def _start_turn(self) -> None:
-        """Collect messages until the next iteration of the event loop."""
+        """Start a batch of messages, to be sent in the next iteration of the event loop."""
         if not self._turn_due:
             self._turn_due = True
             self._room = self._node.group_room()
@@ -147,7 +152,7 @@ class GroupSenders:
             self._start_turn()
 
     def _send_turn(self, now: float) -> None:
-        """Pass up to TURN waiting messages to the ring while it has room, together with those sent directly."""
+        """Add up to TURN queued messages to the current batch, if the ring has room for them. Then send the batch."""
         groups, requests = self._node.groups, self._requests
         room, turn = self._room, TURN
         while requests and turn > 0 and room > 0:

@@ -1,8 +1,8 @@
 """Keeps a client in a closed process group and streams the group's events to it.
 
-A client misses no messages while it is a member. If it does not read, up to QUEUE_EVENTS events and QUEUE_BYTES bytes
-are queued. The next event removes the client from the group, as if its process had ended. When the client resumes
-reading, it receives the queued events and then the number of events it has missed.
+A client misses no messages while it is a member. If it stops reading, up to QUEUE_EVENTS events and QUEUE_BYTES bytes
+are queued. If the queue overflows, the client is removed from the group, as if its process had ended. When the client
+resumes reading, it receives the queued events and then the number of events it has missed.
 """
 
 from __future__ import annotations

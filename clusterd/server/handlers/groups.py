@@ -1,9 +1,10 @@
 """Connects local processes to closed process groups. The ring orders the messages of each group.
 
-Clients of the local socket receive all messages that the ring delivers in one wake-up as one event. Programs of libcpg
-(clusterd/compat/corosync/cpg.py) receive each event on its own. group_senders.py sends their messages.
+For clients of the local socket, all messages that the ring delivers in one wake-up are combined into one event.
+Programs that use libcpg (clusterd/compat/corosync/cpg.py) receive each event separately. Outgoing messages are handled
+in group_senders.py.
 
-Invariant: from its join until it leaves, a member receives every event of its group exactly once and in order.
+Invariant: between joining and leaving, a member receives every event of its group exactly once and in order.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ EVENT_BYTES = 1 << 20
 
 
 class DirectMember(Protocol):
-    """A local process that receives each event of its group unbatched, until the ring delivers its leave."""
+    """A local process that receives its group's events one at a time, until it has left the group."""
 
     pid: int
 
@@ -50,7 +51,10 @@ class _Member:
 
 @dataclass(slots=True, eq=False)
 class _Group:
-    """A group with local members. messages: delivered by the ring, but not yet pushed to `inside`."""
+    """A process group that has members on this node.
+
+    messages: the messages that the ring has delivered, but that have not yet been passed to socket clients.
+    """
 
     inside: list[_Member] = field(default_factory=list)
     direct: tuple[DirectMember, ...] = ()
@@ -83,13 +87,16 @@ class ProcessGroups:
     # -- members ---------------------------------------------------------------------------------------------
 
     def join_group(self, group: bytes, pid: int, push: Callable[[GroupEvent], None]) -> Leave:
-        """Add the process `pid` to `group`.
+        """Add the process `pid` to `group`. Return a function that removes the process from the group again.
 
-        group: 1 to 128 arbitrary bytes.
-        push:  receives the group's events, starting with the change that has this process in `joined`. It may be called
-               before this method returns, but never after Leave. It must not modify the event, block or raise.
-        Returns a function that removes the process from the group. Raises NoQuorum if this node is leaving the cluster,
-        BadArgument if the process is already in the group or `pid` is 0, and QueueFull.
+        group: the group's name, 1 to 128 arbitrary bytes.
+        push:  receives the group's events. The first event is the membership change that lists this process in
+               `joined`. `push` may be called before this method returns, but never after the process has been removed.
+               It must not modify the event, block or raise.
+
+        Raises NoQuorum if this node is leaving the cluster.
+        Raises BadArgument if the process is already in the group or `pid` is 0.
+        Raises QueueFull if this node has too many group members or pending joins.
         """
         if not pid:
             raise BadArgument("this process is not visible in the daemon's pid namespace, so its id is unknown")
@@ -102,7 +109,7 @@ class ProcessGroups:
         self._join(group, member)
 
     def leave_directly(self, group: bytes, member: DirectMember, reason: Reason) -> None:
-        """Remove a member added by `join_directly`. The change that lists it in `left` is its last event."""
+        """Remove a member added by `join_directly`. The last event that it receives reports its own departure."""
         self._node.groups.leave(group, member.pid, reason)
         self._driver.call_core(self._node.pump)
 

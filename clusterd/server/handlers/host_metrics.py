@@ -1,7 +1,8 @@
-"""Reports this host's resource usage to all nodes every ten seconds, as metrics.
+"""Publishes this host's resource usage to all nodes every ten seconds, as metrics.
 
-The values come from /proc. Reading it does not block, and takes about half a millisecond on the event loop. Nothing is
-written to disk. While another program, such as Proxmox VE's pvestatd, reports this node's metrics, the daemon does not.
+The values come from /proc. Reading them does not block, and takes about half a millisecond on the event loop. Nothing
+is written to disk. The daemon suspends its reports while another program, such as Proxmox VE's pvestatd, reports this
+node's metrics.
 """
 
 from __future__ import annotations
@@ -36,16 +37,16 @@ class Ticks:
 
 
 def read_ticks(stat: bytes) -> Ticks:
-    """Parse the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq, steal.
+    """Parse the CPU times in the first line of /proc/stat: user, nice, system, idle, iowait, irq, softirq, steal.
 
-    The guest times that follow are already included in `user`.
+    The remaining fields, the guest times, are ignored because they are already included in `user`.
     """
     values = [int(value) for value in stat.split(b"\n", 1)[0].split()[1:9]]
     return Ticks(sum(values), values[3], values[4])
 
 
 def read_memory(meminfo: bytes) -> dict[str, int]:
-    """Parse /proc/meminfo. Return name -> bytes."""
+    """Parse /proc/meminfo into a mapping from field name to size in bytes."""
     rows = (line.split() for line in meminfo.splitlines())
     return {row[0].decode().rstrip(":"): int(row[1]) * _KIB for row in rows if len(row) > 1}
 
@@ -53,8 +54,9 @@ def read_memory(meminfo: bytes) -> dict[str, int]:
 def read_traffic(dev: bytes, cards: Callable[[str], bool]) -> tuple[int, int]:
     """Parse /proc/net/dev. Return the total bytes received and sent by all network cards.
 
-    cards: returns True for the name of a network card. Bridges and guests are not counted: their traffic either also
-           passes through a card or does not leave the host.
+    Bridges and guest interfaces are not counted. Their traffic either passes through a card too, or stays on the host.
+
+    cards: returns True if the named interface is a network card.
     """
     received = sent = 0
     for line in dev.splitlines()[2:]:
@@ -66,9 +68,10 @@ def read_traffic(dev: bytes, cards: Callable[[str], bool]) -> tuple[int, int]:
 
 
 def sample(before: Ticks, proc: Path = Path("/proc"), net: Path = Path("/sys/class/net")) -> tuple[NodeSample, Ticks]:
-    """Return the current usage and ticks. before: the ticks of the previous sample.
+    """Return the host's current resource usage and CPU ticks.
 
-    Raises OSError, ValueError or LookupError if /proc lacks a value.
+    before: the CPU ticks from the previous sample.
+    Raises OSError, ValueError or LookupError if a value is missing from /proc.
     """
     ticks = read_ticks((proc / "stat").read_bytes())
     memory = read_memory((proc / "meminfo").read_bytes())
@@ -97,7 +100,7 @@ def sample(before: Ticks, proc: Path = Path("/proc"), net: Path = Path("/sys/cla
 
 
 class HostMetrics:
-    """Reports this host's resource usage from `start` until `close`."""
+    """Reports this host's resource usage periodically once `start` has been called."""
 
     _log: Log
 
@@ -123,7 +126,7 @@ class HostMetrics:
             tasks.every(INTERVAL, self._report)
 
     def on_value_set(self, key: str) -> None:
-        """Suspend the daemon's own reports if `key`, which a local program has just set, is a node's metric."""
+        """Suspend the daemon's own metric reports if `key` shows that a local program is reporting node metrics."""
         if key.startswith(PREFIX) and "-node" in key.split("/")[1]:
             self._others = self._loop.time()
 
@@ -134,9 +137,9 @@ class HostMetrics:
                 self._set_value(f"{PREFIX}{NODE_KEY}{self._node()}", result.format().encode())
 
     def _sample(self) -> NodeSample | None:
-        """Take a sample. Return None if /proc is restricted, for example by ProcSubset=pid in a systemd unit.
+        """Sample the host's resource usage.
 
-        In that case, no further reports are sent.
+        Return None and disable further reports if /proc is restricted, for example by systemd's ProcSubset=pid.
         """
         try:
             result, self._ticks = sample(self._ticks)

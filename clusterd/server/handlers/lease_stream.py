@@ -1,4 +1,4 @@
-"""Holds a client's lease until the client cancels it or disconnects."""
+"""Holds a client's lease until the client cancels its request or disconnects."""
 
 from __future__ import annotations
 

@@ -36,11 +36,11 @@ class LocalLeases:
         self._pushes: dict[int, Callable[[LeaseEvent], None]] = {}
 
     def lease(self, name: str, text: str, wait: bool, push: Callable[[LeaseEvent], None]) -> Cancel:
-        """Request a lease. Return a function that releases it or cancels the request.
+        """Request a lease. Return a function that releases the lease or cancels the request.
 
-        name: 1 to 255 bytes without a slash.
+        name: the lease's name, 1 to 255 bytes without a slash.
         text: the purpose of the lease, shown to other clients.
-        wait: whether to wait while another client holds the lease. Otherwise, the request is refused.
+        wait: if True, wait while another client holds the lease. If False, the request is refused in that case.
         push: receives the lease's events. It may be called before this method returns, and must not raise.
         Raises BadArgument, NoQuorum.
         """
@@ -98,9 +98,10 @@ class LocalLeases:
         }
 
     async def release_lease(self, name: str, ident: str) -> LeaseReleased:
-        """Release a lease, regardless of which client holds it. Raises NoSuchEntry if it is not held.
+        """Release a lease, regardless of which client holds it. Return the former holder and the waiting clients.
 
-        Returns the former holder and the waiting clients, or no holder if the operation had already been carried out.
+        If this operation has already been carried out, the result has no holder.
+        Raises NoSuchEntry if nobody holds the lease.
         """
         self._context.require_readable()
         state = self._node.replica.state

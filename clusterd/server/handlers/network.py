@@ -1,7 +1,9 @@
-"""Measures network paths using a running node's own sockets: to all nodes, and to and from hosts outside the cluster.
+"""Measures network paths using a running node's own sockets.
 
-A node answers only probes that are signed with a secret it has already received. For each check, this node therefore
-sends a new secret to the other nodes over encrypted sessions (clusterd/netcheck/messages.py).
+It can measure the paths to all other nodes, and the paths to and from hosts outside the cluster.
+
+A node answers a probe only if the probe is signed with a secret that the node has already received. For each check,
+this node therefore sends a new secret to the other nodes over encrypted sessions (clusterd/netcheck/messages.py).
 """
 
 from __future__ import annotations
@@ -31,9 +33,9 @@ _SIZES = 3.0  # additional seconds that measuring a path may take
 
 @dataclass(slots=True)
 class _Check:
-    """A check in progress.
+    """A network check in progress.
 
-    heard: node -> number of probes received on each link. Contains only nodes that have received the secret.
+    heard: for each node that has received the secret, the number of probes that it has received on each link.
     """
 
     heard: dict[NodeId, tuple[int, ...]] = field(default_factory=dict)
@@ -53,7 +55,10 @@ class NetworkMeasurements:
     # -- operations ------------------------------------------------------------------------------------------
 
     async def measure_nodes(self, seconds: float) -> list[ProbeRow]:
-        """Measure the paths from this node to every other node on every link. seconds: duration for each path."""
+        """Measure the paths from this node to every other node on every link.
+
+        seconds: how long to measure each path.
+        """
         node, config, resolve = self._node, self._node.active_config.config.transport, self._node.active_config.resolve
         mtus = await self._mtus()
         ways = {
@@ -112,8 +117,8 @@ class NetworkMeasurements:
     async def listen(self, secret: bytes, seconds: float, once: bool) -> list[ProbeHeard]:
         """Answer probes that are signed with this secret. Return the paths on which probes have arrived.
 
-        seconds: how long to answer.
-        once:    stop as soon as the first check has ended.
+        seconds: how long to answer probes.
+        once:    if True, stop as soon as the first network check has ended.
         Raises QueueFull.
         """
         self._require_network()
@@ -131,7 +136,10 @@ class NetworkMeasurements:
             self._node.endpoint.security.dropped.not_authentic += 1
 
     def on_peer_message(self, event: PeerMessage) -> None:
-        """Handle a member's request to answer its probes, or its count of received probes."""
+        """Handle a network check message from a member.
+
+        The message either asks this node to answer probes, or reports how many probes the member has received.
+        """
         try:
             message = decode(event.payload)
         except WireError:
@@ -188,7 +196,7 @@ class NetworkMeasurements:
         self._driver.call_core(self._node.endpoint.send_to_peer, peer, message)
 
     def _explain_missing_secret(self, row: ProbeRow, peer: NodeId, path: PathRow | None) -> None:
-        """Set the state and reason in the row of a node that has not received the secret."""
+        """Set `state` and `reason` in the result row of a node that has not received the probe secret."""
         if peer in self._node.endpoint.links.reachable():
             row["state"], row["reason"], row["too_old"] = "unmeasured", "an older version of clusterd runs there", True
         else:
@@ -198,7 +206,10 @@ class NetworkMeasurements:
 
 
 def _explain_silence(row: ProbeRow, heard: int) -> None:
-    """Explain why no probe on a path was answered. heard: number of probes that the node received on this path."""
+    """Add the reason to the result row of a path on which no probe was answered.
+
+    heard: the number of probes that the other node received on this path.
+    """
     if heard:
         row["loss_there"], row["loss_back"] = max(0.0, 1 - heard / row["sent"]), 1.0
         row["reason"] = "the node receives probes, but its replies are lost"

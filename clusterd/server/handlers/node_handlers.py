@@ -78,7 +78,7 @@ _AWAITED = 3.0
 
 
 class NodeHandlers:
-    """The handlers of one node. The daemon passes the node's events to `on_*`."""
+    """Combines the request handlers of one node. The daemon passes the node's events to the `on_*` methods."""
 
     def __init__(
         self,
@@ -165,7 +165,7 @@ class NodeHandlers:
 
     @property
     def log_index(self) -> int:
-        """A log index of at least 1. Any operation first proposed from now on, on any node, gets a higher index."""
+        """The current index of the replicated log, at least 1. New operations from any node get a higher index."""
         # An applied record is committed, so every later log contains it. The first record is never an operation.
         return max(1, self._node.replica.state.index)
 
@@ -176,17 +176,17 @@ class NodeHandlers:
 
     @property
     def store_current(self) -> bool:
-        """True if the tree belongs to an active primary partition. Otherwise, other nodes may have a newer tree.
+        """True if this node's store is part of an active primary partition.
 
-        Store watchers are called when this changes.
+        Otherwise, other nodes may have a newer tree. Store watchers are called when this value changes.
         """
         return self._node.replica.is_current()
 
     @property
     def store_awaited(self) -> bool:
-        """True shortly after the daemon's start, while the tree is not yet current.
+        """True if the daemon has just started and its tree is not yet up to date.
 
-        Clients that have no copy of the tree yet wait until this is False.
+        Clients that do not have a copy of the tree yet wait until this is False.
         """
         return self._loop.time() < self._awaited_until and not self.store_current
 
@@ -194,7 +194,7 @@ class NodeHandlers:
         return self._context.host.list_programs()
 
     def call_core(self, method: Callable[..., Any], *arguments: Any) -> Any:
-        """Call a method of the node with these arguments and the time, and handle its effects."""
+        """Call a method of the node with `arguments` followed by the current time. Then process the node's output."""
         return self._context.driver.call_core(method, *arguments)
 
     # -- events of the node ----------------------------------------------------------------------------------
@@ -233,7 +233,7 @@ class NodeHandlers:
         self.files.barriers.on_barrier(event)
 
     def on_concluded(self, event: ChangeConcluded, saved: bool) -> None:
-        """See PendingChanges.on_concluded."""
+        """Answer the client that is waiting for this cluster change. See PendingChanges.on_concluded."""
         self._context.pending.on_concluded(event, saved)
 
     def on_trial_ended(self, event: TrialEnded) -> None:
@@ -252,16 +252,15 @@ class NodeHandlers:
     # -- subscriptions ---------------------------------------------------------------------------------------
 
     def watch_quorum(self, push: Callable[[Quorum], None]) -> Cancel:
-        """Push each new verdict, including those caused only by an expired lease.
+        """Call `push` with each new quorum state, even if it changed only because the quorum lease expired.
 
-        Each verdict follows its membership event and precedes the messages of the new configuration.
-
-        push: must not raise or block.
+        The call comes after the related membership event, and before any message from the new ring.
+        `push` must not raise or block.
         """
         return _subscribe(self._quorum_watchers, push)
 
     def watch_events(self, push: Callable[[Event], None]) -> Cancel:
-        """Push each new event about membership, quorum, links, the store or the configuration."""
+        """Call `push` with each new event about membership, quorum, links, the store or the configuration."""
         return _subscribe(self._event_watchers, push)
 
     def past_events(self) -> PastEvents:
@@ -272,11 +271,14 @@ class NodeHandlers:
         return _subscribe(self._store_watchers, wake)
 
     def after_events(self, callback: Callable[[], None]) -> None:
-        """See Driver.after_events."""
+        """Call `callback` after the node has reported all pending events.
+
+        If the node is not currently reporting events, call it immediately.
+        """
         self._context.driver.after_events(callback)
 
     def watch_log(self, push: Callable[[LogEntry], None]) -> Cancel:
-        """Push each new cluster log entry."""
+        """Call `push` with each new cluster log entry."""
         return _subscribe(self.local.watchers, push)
 
     def _history(self) -> str:
@@ -304,7 +306,10 @@ class NodeHandlers:
         return found
 
     def read_own_certificate(self) -> tuple[bytes, bytes] | None:
-        """Return this node's custom certificate and its key, or None if it has none. A missing key is empty."""
+        """Return this node's custom certificate and its key, or None if there is no custom certificate.
+
+        If the key file is missing, the key is returned as empty bytes.
+        """
         state, name = self._node.replica.state, self.node_name
         chain, key = state.get(own_certificate_path(name)), state.get(own_key_path(name))
         if chain is None:
@@ -315,7 +320,10 @@ class NodeHandlers:
     # -- the lab ---------------------------------------------------------------------------------------------
 
     def set_cuts(self, cuts: list[Cut]) -> None:
-        """From now on, drop only the datagrams that `cuts` describes. Ignores cuts between other nodes."""
+        """Simulate network failures: drop the datagrams that match `cuts`.
+
+        This replaces all earlier rules. Rules that concern only other nodes are ignored.
+        """
         self._context.host.set_cuts(cuts)
 
 
@@ -333,7 +341,10 @@ def _load_password_check(values: StatusValues, host: DaemonServices, local: Node
 
 
 def _subscribe(watchers: list[Callable[..., None]], push: Callable[..., None]) -> Cancel:
-    """Add a watcher, and return a function that removes it and drops the reference to it, to avoid reference cycles."""
+    """Add a watcher, and return a function that removes it.
+
+    That function also releases its own reference to the watcher, to avoid reference cycles.
+    """
     watchers.append(push)
     subscribed = [push]
 

@@ -51,7 +51,10 @@ _WARNING, _INFO = 4, 6  # syslog priorities
 
 
 class NodeValues:
-    """Reads and changes values in memory, with or without quorum. The daemon passes the node's events to `on_*`."""
+    """Reads and changes status values and the cluster log in memory, with or without quorum.
+
+    The daemon passes the node's events to the `on_*` methods.
+    """
 
     def __init__(self, context: HandlerContext) -> None:
         loop, node, driver, views = context.loop, context.node, context.driver, context.views
@@ -89,7 +92,10 @@ class NodeValues:
         return self._node.active_config.config.name_of(node)
 
     def _id_of(self, name: str) -> NodeId:
-        """Return the id of a named node, including a removed node that still has log entries. Raises NoSuchEntry."""
+        """Return the id of the node with this name. Raises NoSuchEntry if the name is unknown.
+
+        A removed node is still found as long as the cluster log has entries from it.
+        """
         for node in (*self._node.active_config.config.transport.nodes, *self._node.node_status.log.node_logs):
             if self._name(node) == name:
                 return node
@@ -118,7 +124,7 @@ class NodeValues:
         return {"key": key, "size": len(data)}
 
     def _require_room(self, key: str, size: int) -> None:
-        """Raise QueueFull if an ordinary value of `size` bytes would take room that is kept for reserved ones."""
+        """Raise QueueFull if a status value of `size` bytes would use space that is set aside for reserved keys."""
         check_key(key)
         values = self._node.node_status.values[self._node.me]
         known = values.get(key)
@@ -175,9 +181,10 @@ class NodeValues:
         since: float | None = None,
         until: float | None = None,
     ) -> ClusterLog:
-        """Return the newest cluster log entries that match all conditions, newest first. Raises NoSuchEntry.
+        """Return the newest cluster log entries that match all given filters, newest first.
 
-        since, until: Unix seconds.
+        since, until: Unix times in seconds.
+        Raises NoSuchEntry if `node` is not a known node name.
         """
         selected = LogFilter(
             user or "",

@@ -20,7 +20,7 @@ def _kind(problem: Problem) -> str:
 
 
 class Onsets:
-    """The times at which the problems of one list began. All times are Unix times."""
+    """Tracks the start time of each problem in one list of problems. All times are Unix times."""
 
     def __init__(self) -> None:
         self._since: dict[tuple[str, str], float] = {}  # by kind and text
@@ -44,9 +44,12 @@ class Onsets:
         return {kind: since for (kind, _), since in self._since.items() if counts[kind] == 1}
 
     def adopt(self, published: Iterable[Mapping[str, float]], started: float) -> None:
-        """Adopt earlier start times from other members. started: when this daemon started.
+        """Adopt the earlier start times that other members have published for the same problems.
 
-        Ignore a much earlier time if this daemon was running then, because that time comes from another partition.
+        A much earlier time is ignored if this daemon was already running at that time. This daemon did not notice the
+        problem then, so the time must come from another partition.
+
+        started: when this daemon started.
         """
         for times in published:
             for key, own in self._since.items():

@@ -39,7 +39,7 @@ def _answer(request: type[_R], run: Callable[[NodeHandlers, _R], object]) -> Han
 
 
 def _answer_to(request: type[_R], run: Callable[[NodeHandlers, _R, Client], object]) -> HandledOperation:
-    """Handle an operation whose response depends on the client."""
+    """Create the handler for an operation whose response depends on which client has sent the request."""
     return HandledOperation.bind(request.operation, lambda node, asked, client, ident: run(node, asked, client))
 
 
@@ -52,19 +52,19 @@ def _ping(node: NodeHandlers, _: Request) -> status.Pong:
 
 
 def _transaction(node: NodeHandlers, asked: ask.files.Transaction, client: Client) -> object:
-    """Run a transaction without overtaking the client's earlier changes."""
+    """Run a transaction, preserving its order relative to the client's earlier changes."""
     run = node.files.transaction if client.has_unstarted_requests else node.files.start_transaction
     return run(list(asked.conditions.items()), asked.parts, asked.operation_id)
 
 
 def _put(node: NodeHandlers, asked: ask.files.Put, revision: int | None, client: Client) -> object:
-    """Write a file without overtaking the client's earlier changes."""
+    """Write a file, preserving the order of this write relative to the client's earlier changes."""
     put = node.files.put if client.has_unstarted_requests else node.files.start_put
     return put(asked.path, asked.data, revision, asked.operation_id)
 
 
 def _list(node: NodeHandlers, asked: ask.files.List, client: Client) -> files.Listing:
-    """Return a page of a directory without the entries that this client may not see."""
+    """Return one page of a directory listing, excluding the entries that this client may not see."""
     page = node.files.ls(asked.path, asked.recursive, asked.after, asked.limit)
     while not (shown := [row for row in page["entries"] if client.may_touch(row["path"])]) and page["more"]:
         # The next page starts after the last entry of this one, so this one must not be empty.
@@ -107,7 +107,7 @@ async def _probe_listen(node: NodeHandlers, asked: ask.network.ProbeListen) -> n
 
 
 def _watch_quorum(node: NodeHandlers, _: Request, client: Client, ident: int) -> Subscription:
-    """Stream the current verdict, then each new one."""
+    """Stream the current quorum state, then every change to it."""
     events = EventQueue(client, ident)
     events.cancel = node.watch_quorum(events.push)
     events.push(node.views.quorum())
@@ -124,7 +124,7 @@ def _watch_events(node: NodeHandlers, asked: ask.node.WatchEvents, client: Clien
 
 
 def _watch_log(node: NodeHandlers, asked: ask.values.WatchLog, client: Client, ident: int) -> Subscription:
-    """Stream the newest entries, oldest first, then each new one."""
+    """Stream the latest cluster log entries, oldest first, and then each new entry as it is added."""
     events = EventQueue(client, ident)
 
     def push(entry: status.LogEntry) -> None:

@@ -48,8 +48,9 @@ class PendingChanges:
     async def run(self, propose: Callable[[], bytes]) -> None:
         """Propose a configuration or key change, and wait for its outcome.
 
-        propose: returns the id of the change.
-        Raises NoQuorum, ConfigRefused with every member's reasons, or OutcomeUnknown.
+        propose: a function that proposes the change and returns its id.
+        Raises NoQuorum without quorum, and OutcomeUnknown if the outcome cannot be determined in time.
+        Raises ConfigRefused if the change is refused. That error contains every member's reasons.
         """
         try:
             change_id = propose()
@@ -78,8 +79,9 @@ class PendingChanges:
             self._changes.fail(event.change_id, OutcomeUnknown(_NOT_SAVED))
 
     async def change_expected(self, votes: int, present: int, propose: Callable[[], object]) -> None:
-        """Change the expected votes from `present` to `votes`, and wait until a verdict uses them.
+        """Change the number of expected votes to `votes`, and wait until the quorum calculation uses it.
 
+        present: the current number of expected votes.
         Raises OutcomeUnknown, and any error that `propose` raises.
         """
         if present == votes:
@@ -92,11 +94,11 @@ class PendingChanges:
             raise OutcomeUnknown(text) from None
 
     def on_expected(self, votes: int) -> None:
-        """Answer the clients that are waiting for a verdict with this number of expected votes."""
+        """Answer the clients that are waiting for this number of expected votes to take effect."""
         self._expected.resolve(votes, None)
 
     def new_trial(self) -> TrialFields:
-        """Return the response fields that describe whether the change just activated still needs confirmation."""
+        """Return the response fields that indicate whether the latest configuration change still needs confirmation."""
         coordinator = self._node.trial_coordinator
         if coordinator.trial.is_open:
             return {"confirm_s": float(coordinator.trial.record.window), "confirm_why": None, "warnings": []}

@@ -1,10 +1,12 @@
 """Writes the audit log (the "record") of changes, logins and reads of secrets to the cluster log and the journal.
 
-The server reports each request with its identified caller, and actions.py selects those to log. Callers can also add
-notes. Only root and the daemon's user can choose a note's author, and no note can use one of the daemon's tags.
+The server reports each request together with its caller, and actions.py selects the requests to log. Callers can also
+add their own entries, called notes. Only root and the daemon's user can choose a note's author. No note can use one of
+the daemon's tags.
 
-Each author has a rate limit for each topic. The cluster log only counts the entries above the limit, so that authors
-cannot quickly push out their own earlier entries. cfs/node_status/log_shares.py protects the entries of other authors.
+Each author has a rate limit for each topic. Entries above the limit appear in the cluster log only as a count, so that
+authors cannot quickly push their earlier entries out of the log. cfs/node_status/log_shares.py keeps authors from
+pushing out each other's entries.
 """
 
 from __future__ import annotations
@@ -87,10 +89,10 @@ class Record:
         self.failed_logins = FailedLogins(log, clock, later, partial(self._write_summary, "-"))
 
     def add(self, caller: Peer, topic: Topic, text: str, account: str = "") -> None:
-        """Record what a caller has done.
+        """Add an audit log entry that describes what a caller has done.
 
-        text:    starts with a verb in the past tense, and contains no secret.
-        account: the author, if the caller has only forwarded the request.
+        text:    the description. It must start with a verb in the past tense and contain no secrets.
+        account: the author of the entry, if the caller has only forwarded somebody else's request.
         """
         account = account or caller.account
         text = clean(f"{account}{caller.origin}: {text}")

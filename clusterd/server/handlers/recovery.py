@@ -42,7 +42,10 @@ _TAG, _WARNING = "recover", 4
 
 
 class ManualRecovery:
-    """Carries out recoveries on one node. write_log: adds an entry to the cluster log."""
+    """Runs manual recoveries of a cluster that has lost its majority, on one of the remaining nodes.
+
+    write_log: a function that adds an entry to the cluster log.
+    """
 
     def __init__(self, context: HandlerContext, write_log: Callable[[str, str, str, int, int], object]) -> None:
         self._loop = context.loop
@@ -144,12 +147,15 @@ class ManualRecovery:
     # -- recovery --------------------------------------------------------------------------------------------
 
     async def run(self, members: Sequence[int], revision: int, who: str, pid: int) -> Recovered:
-        """Carry out all necessary steps.
+        """Run all steps that are still needed to recover the cluster from the loss of its majority.
 
-        members, revision: as shown to the operator.
+        members, revision: the members and the tree revision that were shown to the operator.
         who:               the operator, for the cluster log.
-        Raises Refused, OutcomeUnknown, and Conflict if the members or the revision have changed. After an error,
-        repeating the call carries out the remaining steps.
+
+        Raises Conflict if the members or the revision have changed.
+        Raises Refused if a recovery is unnecessary, not possible or already running.
+        Raises OutcomeUnknown if a step does not finish in time.
+        After an error, repeating the call runs the remaining steps.
         """
         if self._running:
             raise Refused("a recovery is already in progress on this node")
@@ -199,7 +205,7 @@ class ManualRecovery:
         }
 
     def _has_settled(self) -> bool:
-        """Return True once a new ring has recorded which nodes now hold the tree, and has the arbiter's vote."""
+        """Return True once this node is quorate, its store accepts writes, and no new ring has to be formed."""
         replica = self._node.replica
         return not replica.needs_new_ring and not replica.write_refusal() and self._views.quorum()["quorate"]
 
@@ -243,9 +249,9 @@ class ManualRecovery:
         done.append({"what": "arbiter", "text": f"the arbiter {device.host} removed, because {reason}"})
 
     async def _lead(self, done: list[Step], arbiter: bool) -> None:
-        """Make this node's copy authoritative, unless a majority already holds the tree.
+        """Make this node's copy of the tree authoritative, unless a majority of nodes already holds the tree.
 
-        arbiter: whether an arbiter records the recovery first.
+        arbiter: True to have the arbiter record the recovery beforehand.
         """
         replica = self._node.replica
         if not replica.survey().needed:
@@ -270,9 +276,10 @@ class ManualRecovery:
         await wait_until_async(lambda: set(self._members) <= replica.status().voter_set.keys(), _OPENS, _POLL)
 
     async def _inform_arbiter(self) -> RecoveryClaim | None:
-        """Ask the arbiter to record the recovery first, so that it cannot vote for nodes that lack this node's writes.
+        """Have the arbiter record the recovery, before this node's copy of the tree is made authoritative.
 
-        Return the recorded claim, or None if no arbiter is configured. Raises Refused.
+        Afterward, the arbiter cannot vote for nodes that lack this node's writes. Return the recorded `RecoveryClaim`,
+        or None if no arbiter is configured. Raises Refused if the arbiter does not record it.
         """
         device, claim = self._node.device, self._node.replica.recovery_claim()
         if claim is None:
@@ -283,9 +290,9 @@ class ManualRecovery:
         return claim
 
     async def _remove(self, missing: Iterable[NodeId], done: list[Step]) -> list[Step]:
-        """Remove these nodes, one by one if they cannot be removed together.
+        """Remove the missing nodes from the configuration, one by one if they cannot be removed together.
 
-        Stop at the first failure. Return a step for each removal that failed or was not attempted.
+        Stop at the first failure. Return a `Step` that describes each removal that failed or was not attempted.
         """
         left = [node for node in missing if node in self._node.active_config.config.votes]
         steps = [left] if left else []
@@ -324,7 +331,10 @@ def _ids(nodes: Iterable[int]) -> str:
 
 
 def _last_writes(entries: Iterable[Entry], revisions: Sequence[int]) -> dict[int, float]:
-    """Map each revision to the time of the newest entry up to that revision. revisions: in ascending order."""
+    """Map each of `revisions` to the mtime of the last entry that was written at or before that revision.
+
+    revisions: must be in ascending order.
+    """
     newest: list[Entry | None] = [None] * len(revisions)
     for entry in paced(entries):
         for place in range(bisect_right(revisions, entry.revision - 1), len(revisions)):

@@ -81,9 +81,9 @@ class SpecialFiles:
         raise BadArgument(f"unknown special file {name}: use one of {', '.join(special_files.SPECIAL_FILES)}")
 
     def cluster_log(self, limit: int, user: str = "", size: int = sys.maxsize) -> str:
-        """Return the text of `.clusterlog` with up to `limit` entries and `size` bytes.
+        """Return the text of `.clusterlog`, limited to `limit` entries and `size` bytes.
 
-        user: only entries by this user; "" = all.
+        user: include only this user's entries. "" includes all users.
         """
         name_of = self._node.active_config.config.name_of
         entries = self._node.node_status.log.newest(limit, LogFilter(user))

@@ -86,10 +86,10 @@ class NodeViews:
 
     @property
     def removed(self) -> RemovedInfo | None:
-        """The removal of this node from the cluster; None if it has not been removed, or if the removal has no effect.
+        """Details of this node's removal from the cluster, or None if it has not been removed.
 
-        A recovery may have removed this node even though it belongs to a majority that is still running. Such a removal
-        is ignored.
+        The result is also None while this node is part of a quorate majority, even if a manual recovery on other nodes
+        has removed it.
         """
         goes_on = self._node.quorate(self._now()) and self._node.votequorum.has_majority
         return None if goes_on else self.reported_removal

@@ -18,7 +18,8 @@ class Reopening:
     """Lets writes wait while a quorate node's store reopens.
 
     After a membership change, the store is closed for a few milliseconds, until the members have the new epoch on disk.
-    changed: called when the tree's reported state (`Mark`), such as whether it is writable, may have changed.
+
+    changed: called whenever the tree state that clients see (`Mark`) may have changed, such as whether it is writable.
     """
 
     def __init__(self, context: HandlerContext, changed: Callable[[], None]) -> None:
@@ -41,7 +42,10 @@ class Reopening:
             self.release(True)
 
     def release(self, retry: bool) -> None:
-        """End all waits. retry: whether the waiting operations should be retried."""
+        """Wake up all operations that are waiting for the store to reopen.
+
+        retry: whether these operations should be retried.
+        """
         self._waiting.resolve(None, retry)
 
     async def wait(self) -> bool:
@@ -72,7 +76,10 @@ class Barriers:
         self._waiting: Waiters[int, None] = Waiters(context.loop)
 
     async def confirm(self) -> None:
-        """Wait for a new barrier. Raises NoQuorum if it cannot be confirmed."""
+        """Wait until a new read barrier is confirmed, so that a following read is linearizable.
+
+        Raises NoQuorum if the barrier cannot be confirmed.
+        """
         try:
             await self._confirm_once()
         except NoQuorum:

@@ -25,7 +25,7 @@ class TreeHistory:
         return self._context.host.history
 
     async def log(self, path: str, limit: int, may_touch: MayTouch) -> PastChanges:
-        """Return the latest changes to an entry and everything below it, newest first."""
+        """Return the latest changes to a file or to a whole directory subtree, newest first."""
         self._context.require_readable()
         state = self._context.node.replica.state
         revision = state.revision
@@ -50,7 +50,7 @@ class TreeHistory:
         }
 
     async def at(self, path: str, revision: int, after: str, may_touch: MayTouch) -> PastEntries:
-        """Return an entry and everything below it as they were at a revision. Omit what the client may not see."""
+        """Return a file or a whole directory subtree as it was at a revision, omitting what the client may not see."""
         self._context.require_readable()
         entries = self._context.node.replica.state.all_entries()
         found, more = await self._recorded.at(path, revision, entries, after)
@@ -93,9 +93,9 @@ def _shown(change: PastChange, may_touch: MayTouch) -> PastChange | None:
 
 
 def visible(change: Change, may_touch: MayTouch) -> Change | None:
-    """Return the part of a change that a client may see, or None if all its paths are hidden.
+    """Return the part of a change that a client may see, or None if all paths in the change are hidden from the client.
 
-    A move from a hidden path becomes a put, and a move to a hidden path becomes an rm.
+    A move from a hidden path is reported as a `put`, and a move to a hidden path as an `rm`.
     """
     sees_path = may_touch(change["path"])
     if change["to"] is None:

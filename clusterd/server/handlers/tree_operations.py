@@ -19,9 +19,10 @@ from transport.errors import BadArgument
 
 
 def whole_move(state: TreeState, operation: Operation) -> Operation:
-    """Return the operation unchanged, or the equivalent transaction if it renames a non-empty directory.
+    """Convert the rename of a non-empty directory into a transaction. Return any other operation unchanged.
 
-    Raises NotEmpty if the directory is too large for one transaction, and BadArgument for a move into itself.
+    Raises NotEmpty if the directory is too large for one transaction.
+    Raises BadArgument if the directory would be moved into itself.
     """
     path, to = operation.path, operation.to
     entry = state.get(path)
@@ -67,7 +68,10 @@ _ONLY = {None: Flag.NONE, "file": Flag.ONLY_FILE, "dir": Flag.ONLY_DIRECTORY}
 
 
 def transaction(parts: Sequence[Part], conditions: Sequence[tuple[str, int]], ident: bytes) -> Operation:
-    """Combine these parts into a transaction. A single part without conditions becomes a plain operation."""
+    """Combine the parts of a request into a store transaction.
+
+    A single part without conditions becomes a plain operation instead.
+    """
     if len(parts) == 1 and not conditions:
         return operation_of(parts[0], ident)
     together = tuple(operation_of(part, bytes(ID_BYTES)) for part in parts)
@@ -75,7 +79,10 @@ def transaction(parts: Sequence[Part], conditions: Sequence[tuple[str, int]], id
 
 
 def operation_of(part: Part, ident: bytes) -> Operation:
-    """Convert one part into an operation. ident: the operation's id, which is ignored in a transaction."""
+    """Convert one part of a transaction request into a store operation.
+
+    ident: the id of the operation. It is ignored if the operation runs inside a transaction.
+    """
     made = Operation(ident, Kind.PUT, part.path, condition=part.revision, time=part.mtime or 0)
     match part.op:
         case "put":

@@ -33,7 +33,10 @@ _ENTRY_COST = 100  # bytes counted for an entry in addition to its path and data
 
 
 class TreeStream(Subscription):
-    """Streams the tree to one client's copy. known: the last `Mark` that the client received; None without a copy."""
+    """Streams the tree to a client that keeps a copy of it.
+
+    known: the last tree state (`Mark`) that the client received, or None if it has no copy yet.
+    """
 
     def __init__(self, client: Client, ident: int, node: NodeHandlers, known: Mapping[str, Any] | None) -> None:
         super().__init__(client, ident)

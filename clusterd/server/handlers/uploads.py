@@ -1,8 +1,8 @@
-"""Limits the number of large files that this node uploads at once. Other files wait in a queue.
+"""Limits the number of large files that this node uploads to the store at once. Further files wait in a queue.
 
-The store stages a limited number of uploads. If there are more, it drops the least recently used one
-(cfs/tree/staging.py). Each node uses at most its share, so that active uploads do not displace each other. Waiting
-files are held in memory, so their total size is limited too.
+The store can stage only a limited number of uploads. Beyond that limit, it drops the least recently used one
+(cfs/tree/staging.py). Each node therefore stays within its share of the limit, so that active uploads do not displace
+each other. Waiting files are held in memory, so their total size is limited too.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ WAITING_BYTES = 64 * MIB
 
 
 class Share(NamedTuple):
-    """One node's share of the staging limits, in bytes and uploads. A node's only upload may exceed this share."""
+    """The total size and the number of uploads that one node may run at once. A single upload may exceed the size."""
 
     size: int
     uploads: int

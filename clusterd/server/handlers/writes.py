@@ -36,8 +36,8 @@ OPENING_BYTES = 8 * MIB
 class OperationId(NamedTuple):
     """The operation id of a request.
 
-    text:  as sent by the client.
-    since: a log index that is lower than the operation's (cfs/tree/operations.py); 0 if unknown.
+    text:  the id as the client sent it.
+    since: a log index that precedes the operation (cfs/tree/operations.py), or 0 if none is known.
     """
 
     text: str
@@ -115,7 +115,10 @@ class Proposals:
         return later
 
     async def run(self, operation: Operation, ident: OperationId) -> Outcome:
-        """Propose an operation and wait for its outcome. Raises OutcomeUnknown, or the error for a refusal."""
+        """Propose an operation and wait for its outcome.
+
+        If the operation is refused, the matching error is raised. Raises OutcomeUnknown if it may have been applied.
+        """
         return await self._wait_for(operation, await self._propose_when_open(operation, ident), ident)
 
     async def _propose_when_open(self, operation: Operation, ident: OperationId) -> asyncio.Future[Outcome]:
@@ -167,9 +170,9 @@ class Proposals:
     async def put(self, ident: OperationId, path: str, data: Content, condition: int | None, mtime: int = 0) -> Outcome:
         """Write a whole file of any size.
 
-        condition: the revision that the entry must have; None for any.
-        mtime:     nanoseconds since 1970; 0 for now.
-        Raises StagingGone if chunks have been dropped in the meantime. The operation id cannot be reused in that case.
+        condition: the revision that the file must currently have, or None to write unconditionally.
+        mtime:     nanoseconds since 1970, or 0 for the current time.
+        Raises StagingGone if the store has dropped staged chunks of the file. The operation id cannot be reused then.
         """
         if len(data) <= INLINE_BYTES:
             return await self.run(
@@ -196,9 +199,9 @@ class Proposals:
             self._uploads.leave(len(data))
 
     async def _stage(self, ident: OperationId, path: str, data: Content) -> None:
-        """Stage all chunks in order.
+        """Upload all chunks of a large file to the store's staging area, in order.
 
-        Returns early if chunks have been dropped. The commit will also fail, which makes the outcome final.
+        Returns early if the store has dropped chunks. The commit then fails too, so the request has a final outcome.
         """
         started = 0.0  # when the last chunk was proposed
         pending: list[asyncio.Task[Outcome]] = []
@@ -246,7 +249,7 @@ class Proposals:
 
 
 def _error_of(operation: Operation, outcome: Outcome, ident: OperationId) -> ClusterError | None:
-    """Return the error for an operation that was refused or whose outcome is unknown, else None."""
+    """Return the error to raise if an operation was refused or its outcome is unknown. Return None if it succeeded."""
     if outcome.result is None:
         return OutcomeUnknown(f"{describe_target(operation)}: {outcome.reason}", ident.text)
     refused = outcome_error(operation, outcome.result)
@@ -260,9 +263,9 @@ def _error_of(operation: Operation, outcome: Outcome, ident: OperationId) -> Clu
 def _chunk(ident: OperationId, path: str, data: Content, offset: int) -> Operation:
     """Return the operation that stages the chunk at `offset`.
 
-    The operation's id depends on the content, so that a different file with the same request id cannot add to these
-    chunks. It also depends on the staging id. Otherwise, this chunk could be mistaken for a final chunk of the same
-    length staged by an older daemon.
+    The operation's id is a hash that includes the chunk's content. A different file that is sent with the same request
+    id therefore cannot continue this upload. The hash also includes the staging id (see `_staging`). Otherwise, this
+    chunk could be mistaken for a final chunk of the same length that an older daemon has staged.
     """
     chunk = data[offset : offset + _CHUNK]
     staging = _staging(ident)
@@ -272,10 +275,10 @@ def _chunk(ident: OperationId, path: str, data: Content, offset: int) -> Operati
 
 
 def _staging(ident: OperationId) -> bytes:
-    """Return the id under which the chunks are staged.
+    """Return the id under which the chunks of a large file are staged.
 
-    It differs from the request's id, because older daemons staged chunks of a different size under the request's id.
-    After an upgrade, a repeated request could not add to those chunks.
+    This id differs from the request's id, under which older daemons staged chunks of a different size. A request that
+    is repeated after an upgrade would otherwise find those old chunks and be unable to continue the upload.
     """
     return hashlib.sha256(b"%d %b" % (_CHUNK, ident.id)).digest()[:16]
 

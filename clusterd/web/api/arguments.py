@@ -25,7 +25,7 @@ _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 def read_path(request: Request) -> str:
-    """Return the decoded path. Raises UsageError if it is not UTF-8, which the server would silently replace."""
+    """Return the decoded URL path. Raises UsageError for invalid UTF-8, which uvicorn would silently replace."""
     raw: bytes = request.scope.get("raw_path") or request.scope["path"].encode()
     try:
         return unquote_to_bytes(raw).decode()
@@ -47,7 +47,10 @@ def read_query(request: Request) -> dict[str, list[str]]:
 
 
 def read_key(request: Request) -> str | None:
-    """Return the operation id that the client has chosen, or None. Raises UsageError."""
+    """Return the operation id from the Idempotency-Key header, or None without that header.
+
+    Raises UsageError if the id is malformed.
+    """
     given = request.headers.get(KEY)
     if given is None:
         return None
@@ -60,9 +63,9 @@ def read_key(request: Request) -> str | None:
 
 
 def parse_query(operation: Operation, query: Mapping[str, list[str]], fixed: Mapping[str, str]) -> dict[str, Any]:
-    """Return an operation's arguments from query parameters. Raises UsageError.
+    """Parse an operation's arguments from the query parameters. Raises UsageError if they are invalid.
 
-    fixed: the arguments that the path contains.
+    fixed: the arguments that were taken from the URL path.
     """
     fields = operation.request.model_fields
     texts, lists = dict(fixed), {}

@@ -24,7 +24,10 @@ class Body:
         self._more = True
 
     async def read(self, most: int) -> bytes:
-        """Return the whole body. Raises Refusal if it is larger than `most` bytes, or UsageError if incomplete."""
+        """Read and return the whole request body.
+
+        Raises Refusal if the body is larger than `most` bytes, and UsageError if it is incomplete.
+        """
         announced = self._request.headers.get("content-length", "0")
         if announced.isdecimal() and int(announced[:20]) > most:
             raise too_large(most)
@@ -36,7 +39,10 @@ class Body:
         return bytes(body)
 
     async def read_object(self) -> dict[str, Any]:
-        """Return a JSON object, or {} if there is no body. Raises Refusal or UsageError."""
+        """Parse the request body as a JSON object. Return {} if there is no body.
+
+        Raises Refusal if the body is too large or has the wrong content type, and UsageError if it is malformed.
+        """
         body = await self.read(MAX_JSON)
         if not body:
             return {}
@@ -88,6 +94,6 @@ class _Objects:
 
 
 def _parse_number(text: str) -> float:
-    """Return an int for numbers such as 3.0, which are integers in JSON."""
+    """Parse a JSON number. Return an int for a whole number such as 3.0, because JSON treats it as an integer."""
     number = float(text)
     return int(number) if number.is_integer() else number

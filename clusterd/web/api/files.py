@@ -90,14 +90,14 @@ def _parse_tag(text: str) -> int:
 
 
 def _as_condition(error: Conflict) -> Exception:
-    """Return the error for a conditional change: 412 if another change came first, otherwise the conflict itself."""
+    """Convert a revision conflict to HTTP 412 (Precondition Failed). Return any other conflict unchanged."""
     return error if error.current_revision is None else Refusal(412, error)
 
 
 def _evaluate(request: Request, path: str, revision: int) -> Response | None:
-    """Return a response without content if the client already has this revision, otherwise None.
+    """Evaluate If-Match and If-None-Match. Return a 304 response if the client already has this revision, else None.
 
-    Raises Refusal if the client wants another revision.
+    Raises Refusal if If-Match names another revision.
     """
     match, none = (request.headers.get(name) for name in ("if-match", "if-none-match"))
     if match is not None and match.strip() != "*" and _parse_tag(match) != revision:

@@ -25,15 +25,15 @@ _READING = 30.0  # seconds; a search in the history takes long
 class Gateway(AsyncClient):
     """A client that can call any operation, given its `Operation` declaration.
 
-    in_browser: the caller is a page in a browser, which never receives private files and therefore cannot move them.
+    in_browser: True if the caller is a web page. Such callers may not read, change or move private files.
     """
 
     in_browser = False
 
     async def call(self, operation: Operation, arguments: Mapping[str, Any], ident: str | None = None) -> Any:
-        """Return the result of an operation. Raises ClientError.
+        """Call an operation of the daemon and return its result. Raises ClientError.
 
-        ident: the operation id that the user has chosen; None for a new one.
+        ident: the operation id that the user has chosen, or None to generate a new one.
         """
         asked = check(operation, arguments)
         if self.in_browser and (private := next(filter(is_secret, (*asked.touched(), *asked.read())), None)):
@@ -61,9 +61,10 @@ async def connect(path: str, request: Request) -> Gateway:
 async def subscribe(
     path: str, request: Request, operation: Operation, arguments: Mapping[str, Any]
 ) -> tuple[AsyncConnection, Mapping[str, Any]]:
-    """Start a stream on a dedicated connection, with the permissions of the request's user.
+    """Start a stream on a dedicated connection to the daemon, with the permissions of the request's user.
 
-    Return the connection and the daemon's response. Raises ClientError, or Refusal without a valid credential.
+    Return the connection and the daemon's response.
+    Raises Refusal if the daemon rejects the credential, and ClientError for other failures.
     """
     try:
         connection = await AsyncConnection.open(

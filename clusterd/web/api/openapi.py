@@ -1,4 +1,4 @@
-"""Describes the HTTP API in the format OpenAPI 3.1, with the types of the socket's operations."""
+"""Describes the HTTP API in OpenAPI 3.1 format, using the types of the daemon's socket operations."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ _HEADERS = {
 
 @cache
 def document() -> bytes:
-    """Return the description as JSON. The first call takes a tenth of a second."""
+    """Return the OpenAPI document as JSON. The first call takes a tenth of a second."""
     return json.dumps(describe()).encode()
 
 
 def describe() -> Schema:
-    """Return the description of all operations that HTTP clients can call."""
+    """Build the OpenAPI description of all operations that HTTP clients can call."""
     offered = [operation for operation in OPERATIONS.values() if operation.http]
     schemas = Schemas([*offered, List.operation])
     paths: dict[str, Schema] = {}
@@ -120,7 +120,7 @@ def _describe_operation(operation: Operation, schemas: Schemas) -> Schema:
 
 
 def _conditions(create: bool = False) -> list[Schema]:
-    """Return the headers that make a change conditional."""
+    """Return the OpenAPI parameters for the headers that make a change conditional, such as If-Match."""
     match = _parameter("header", "If-Match", {"type": "string", "pattern": _TAG})
     return [match, _parameter("header", "If-None-Match", {"const": "*"})] if create else [match]
 

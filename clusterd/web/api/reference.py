@@ -1,4 +1,4 @@
-"""Shows the description of the HTTP API as a page."""
+"""Shows the reference documentation of the HTTP API as a web page."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ _PATHS = {
 
 
 class Field(NamedTuple):
-    """An operation's argument, or a type's field. link: the name of the type that `kind` refers to, or ""."""
+    """An argument of an operation, or a field of a type, on the API reference page.
+
+    link: the name of the type that `kind` refers to, or "" if there is none.
+    """
 
     name: str
     kind: str
@@ -47,9 +50,10 @@ class Field(NamedTuple):
 
 
 class Entry(NamedTuple):
-    """One operation.
+    """One operation on the API reference page.
 
-    options, example: the options and the path of a curl command that calls it.
+    options: the options of an example curl command that calls the operation.
+    example: the URL path for that command.
     """
 
     method: str
@@ -110,7 +114,7 @@ def _field(name: str, schema: Schema, required: bool) -> Field:
 
 
 def _kind(schema: Schema) -> tuple[str, str]:
-    """Return a readable description of a schema's type, and the name of the type that it refers to, or ""."""
+    """Return a readable description of a schema's type, and the name of the referenced type ("" if there is none)."""
     if "$ref" in schema:
         name = schema["$ref"].rpartition("/")[2]
         return name, name

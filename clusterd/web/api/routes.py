@@ -34,7 +34,10 @@ Methods = dict[str, Operation]
 
 
 class Target(NamedTuple):
-    """The operation that a request calls. fixed: the arguments that the path contains."""
+    """The operation that an HTTP request calls.
+
+    fixed: the arguments that were taken from the URL path.
+    """
 
     operation: Operation
     fixed: dict[str, str]
@@ -62,9 +65,9 @@ _EXACT, _VARIABLE = _paths()
 class ApiRoute(BaseRoute):
     """Serves all paths below /api.
 
-    Starlette's own routes would drop a newline at the end of a file's name.
+    This is a custom route, because Starlette's routes would drop a newline at the end of a file name.
 
-    socket: the daemon's socket.
+    socket: the path of the daemon's socket.
     """
 
     def __init__(self, socket: str) -> None:
@@ -104,7 +107,7 @@ class ApiRoute(BaseRoute):
 
 
 def _describe(path: str) -> Response:
-    """Answer a request that concerns only the API itself, and needs no login."""
+    """Serve the list of API versions or the OpenAPI document. These requests need no login."""
     if path == BASE:
         return RedirectResponse(f"{BASE}/")
     if path.endswith(".json"):

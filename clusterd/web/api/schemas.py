@@ -38,14 +38,17 @@ _COMMON = {
 
 
 class _Generator(GenerateJsonSchema):
-    """Omits titles, which only repeat the names."""
+    """A JSON schema generator that omits field titles, because they only repeat the field names."""
 
     def field_title_should_be_set(self, schema: Any) -> bool:
         return False
 
 
 class Schemas:
-    """The schemas of some operations. components: name -> schema of each type that others refer to."""
+    """The JSON schemas of a set of operations.
+
+    components: the schemas of all referenced types, by name.
+    """
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         mode: Literal["validation"] = "validation"
@@ -81,7 +84,7 @@ class Schemas:
         return made
 
     def used_by(self, paths: Schema) -> dict[str, Schema]:
-        """Return the types that these paths mention, directly or indirectly."""
+        """Return the schemas of all types that these OpenAPI paths refer to, directly or indirectly."""
         used: dict[str, Schema] = {}
         waiting = [paths]
         while waiting:

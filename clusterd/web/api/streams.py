@@ -1,7 +1,7 @@
 """Streams the daemon's events to HTTP clients as server-sent events.
 
-Each event is one JSON object. For changes to the tree, the event id is a revision. After an interruption, the client
-sends the last id that it received and misses nothing. A failed stream ends with an `end` event that contains the error.
+Each event is one JSON object. For changes to the tree, the event id is a revision. A client that reconnects with the
+last id it received misses no changes. A failed stream ends with an `end` event that contains the error.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ MAX_STREAMS, MAX_OF_USER = 80, 20
 
 
 async def open_stream(path: str, request: Request, operation: Operation, opened: Counter[str]) -> Response:
-    """Return a stream of an operation's events. Raises ClientError and Refusal.
+    """Return a response that streams an operation's events. Raises ClientError or Refusal if the stream cannot start.
 
-    path:   the daemon's socket.
-    opened: user -> number of open streams. The new stream is counted until it ends.
+    path:   the path of the daemon's socket.
+    opened: the number of open streams for each user. The new stream is included in this count until it ends.
     """
     query = read_query(request)
     last = request.headers.get("last-event-id")

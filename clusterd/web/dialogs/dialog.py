@@ -36,14 +36,14 @@ class Field:
     """One field of a dialog.
 
     name:     the command argument or option that the field sets, such as `NODE` or `--priority`.
-    type:     `hidden` for values that the page has already chosen. A `secret` is never shown, logged or put on a
-              command line. `words` sets an argument that can be repeated.
-    choices:  if given, the user selects one of them, and any other value is treated as empty. A hidden field with a
+    type:     the kind of input. A `hidden` field holds a value that the page has already chosen. A `secret` field is
+              never shown, logged or put on a command line. A `words` field sets an argument that can be repeated.
+    choices:  the options that the user selects from, if any. Any other value is treated as empty. A hidden field with a
               single choice always has that value.
-    value:    the default. A checkbox is checked if its value is not empty.
-    required: the command cannot run without this field.
-    present:  the current value, before the change. The field is left out of the command while it has this value.
-    further:  an advanced field, shown only on request because the default suits most users. Such fields come last.
+    value:    the default value. A checkbox is checked if its value is not empty.
+    required: True if the command cannot run without this field.
+    present:  the setting's value before the change. The field is left out of the command while it has this value.
+    further:  True for an advanced field whose default suits most users. Such fields come last and are shown on request.
     """
 
     name: str
@@ -96,9 +96,9 @@ class Dialog:
     unlimited: bool = False
 
     def filled(self, form: Mapping[str, str], submitted: bool) -> Dialog:
-        """Return the dialog with a form's values.
+        """Return a copy of the dialog, filled in with the values from a form.
 
-        submitted: the form was sent, so checkboxes that it does not contain are not set.
+        submitted: True if the user has submitted the form. A checkbox that is absent from it then counts as unchecked.
         """
         fields = []
         for field in self.fields:
@@ -114,7 +114,10 @@ class Dialog:
 
     @property
     def is_complete(self) -> bool:
-        """True if all required fields are filled in and, when existing values are edited, at least one has changed."""
+        """True if all required fields are filled in.
+
+        In a dialog that edits existing values, at least one value must also have changed.
+        """
         if any(field.present for field in self.fields) and not any(
             field.value != field.present for field in self.fields if field.type != "hidden"
         ):
@@ -154,9 +157,9 @@ class Dialog:
         return [*self.command.split(), *arguments, *options]
 
     def address(self, path: str, query: Mapping[str, str]) -> str:
-        """Return the address that opens the dialog with the same values, except secrets.
+        """Return the URL that reopens the dialog with the same values, except secrets.
 
-        path, query: the present address.
+        path, query: the parts of the current URL.
         """
         values = {**query, **{field.name: field.value for field in self.fields}}
         for field in self.fields:

@@ -109,5 +109,5 @@ async def _describe_loss(cluster: AsyncClient, entry: Entry) -> str:
 
 
 def _page(path: str) -> str:
-    """Return the address of the page that shows a path."""
+    """Return the URL of the page that shows a file or directory."""
     return f"/files/{quote(path)}" if path else "/files"

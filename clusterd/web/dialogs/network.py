@@ -68,7 +68,7 @@ async def _migration_network(cluster: AsyncClient) -> str:
 
 
 def _standby_priority(links: Mapping[int, LinkSettings], link: int) -> int:
-    """Return a priority with which a new link is used only if the others fail."""
+    """Return a priority that makes a new link a standby, used only if the other links fail."""
     lowest = min((one.priority for one in links.values()), default=1)
     return lowest if link > max(links, default=-1) else max(0, lowest - 1)
 
@@ -80,11 +80,11 @@ def _choices(
     own: str,
     migration: str,
 ) -> tuple[Choice, ...]:
-    """Return the networks that could become a link, and those that cannot, with the reason.
+    """Return the networks to offer for a new link. Unsuitable networks are included, each with the reason.
 
-    speeds:    see read_speeds.
-    own:       the name of this page's node, which measures the network to the others.
-    migration: see _migration_network.
+    speeds:    the interface speeds that `read_speeds` returns.
+    own:       the name of the node that serves this page. This node measures the paths to the other nodes.
+    migration: the network that datacenter.cfg sets for migrations, or "".
     """
     found = []
     for one in networks:

@@ -99,7 +99,7 @@ async def set_votes(request: Request, _: AsyncClient, status: Status) -> Dialog:
 
 
 async def set_address(request: Request, cluster: AsyncClient, status: Status) -> Dialog:
-    """Return the dialog that changes a node's address. It offers the node's published addresses that are unused."""
+    """Return the dialog that changes a node's address. It offers the node's addresses that no link uses yet."""
     chosen = chosen_node(request, status)
     present = {link: one.addresses for link, one in (await read_links(cluster, status)).items()}
     used = {link: addresses.get(chosen["name"], "") if chosen else "" for link, addresses in present.items()}

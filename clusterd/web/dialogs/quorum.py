@@ -1,4 +1,4 @@
-"""Dialogs that decide which part of the cluster may continue: the arbiter, and the expected votes."""
+"""Dialogs that change the arbiter or the expected votes, which determine the partition that keeps quorum."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Lists all dialogs. Each has the address /change/NAME."""
+"""Lists all dialogs. Each is served at the URL /change/NAME."""
 
 from __future__ import annotations
 

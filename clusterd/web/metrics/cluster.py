@@ -14,9 +14,9 @@ from clusterd.web.metrics.exposition import Metric, counter, gauge
 
 
 def cluster_metrics(status: Status, links: Links, certificate_end: float | None) -> list[Metric]:
-    """Return all metrics of a node.
+    """Return all of clusterd's own metrics for one node.
 
-    certificate_end: Unix time; None if unknown.
+    certificate_end: the Unix time at which the node's certificate expires, or None if unknown.
     """
     return [
         *_node(status, certificate_end),
@@ -91,7 +91,10 @@ def _links(links: Links) -> list[Metric]:
 
 
 def _problems(status: Status) -> Metric:
-    """Count the problems by kind. Their texts are not used as labels, because Prometheus would keep each forever."""
+    """Count the problems by kind.
+
+    Problem texts are not used as labels, because each text would create a new time series.
+    """
     problems = gauge("clusterd_problems", "Problems of the whole cluster that `clusterctl status` lists, by kind.")
     kinds = Counter((one["check"], one["severity"]) for one in status.get("problems", []))
     for (check, severity), number in kinds.items():

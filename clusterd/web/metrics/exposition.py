@@ -25,7 +25,7 @@ class Metric:
         self._lines = [f"# HELP {name} {text.translate(_IN_HELP)}", f"# TYPE {name} {kind}"]
 
     def add(self, value: float | None, **labels: object) -> None:
-        """Add a sample. An unknown value (None) is left out, because no number could stand for it."""
+        """Add a sample with these labels. Add nothing if the value is None, because no number can mean "unknown"."""
         if value is not None:
             pairs = ",".join(f'{name}="{str(text).translate(_IN_LABEL)}"' for name, text in labels.items())
             sample = f"{self.name}{{{pairs}}}" if pairs else self.name

@@ -52,7 +52,10 @@ def _rings(status: Status, links: Links) -> list[Metric]:
 
 
 def _pacemaker_nodes(status: Status) -> Metric:
-    """Return the node metric. SUSE's dashboard needs a designated controller, so report the lowest member id as one."""
+    """Return the metric of Pacemaker node states.
+
+    SUSE's dashboard needs a designated controller (DC), so the member with the lowest id is reported as the DC.
+    """
     nodes = gauge("ha_cluster_pacemaker_nodes", "1 if the node has the status in the label.")
     first = min(status["quorum"]["members"], default=None)
     for node in status["nodes"]:

@@ -25,7 +25,10 @@ _USAGE = (
 
 
 def proxmox_metrics(status: Status, resources: list[Row]) -> list[Metric]:
-    """Return the metrics. resources: the guests and nodes with their usage."""
+    """Return the metrics in the format of prometheus-pve-exporter.
+
+    resources: the guests and nodes with their resource usage.
+    """
     guests = gauge("pve_guest_info", "A guest. The value is always 1.")
     for row in resources:
         if "vmid" in row:

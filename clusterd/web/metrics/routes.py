@@ -1,9 +1,9 @@
-"""Serves metrics to Prometheus, which sends an API token with the role viewer.
+"""Serves metrics to Prometheus, which authenticates with an API token that has the viewer role.
 
 GET /metrics             clusterd's own metrics
 GET /metrics/targets     all nodes, for HTTP service discovery
-GET /metrics/ha_cluster  the names of ha_cluster_exporter, for existing dashboards
-GET /metrics/pve         the names of prometheus-pve-exporter, for existing dashboards
+GET /metrics/ha_cluster  metrics named as in ha_cluster_exporter, for existing dashboards
+GET /metrics/pve         metrics named as in prometheus-pve-exporter, for existing dashboards
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ async def _proxmox(_: Request, cluster: AsyncClient) -> Response:
 
 
 async def _certificate_end(cluster: AsyncClient, node: str) -> float | None:
-    """Return when a node's certificate expires, or None if it has none or the files are not readable."""
+    """Return when a node's certificate expires, or None if the certificate is missing or cannot be read."""
     try:
         return read_certificate((await cluster.cat(certificate_path(node)))["data"]).end
     except (ClientError, ValueError):

@@ -1,8 +1,8 @@
 """Serves the setup page. `clusterctl web` starts this unprivileged process and answers its requests as root.
 
 The arguments are two file descriptors: the connection to the root process, and the listening socket. The root process
-first sends one line with the certificate, the one-time link's secret, the host name and all names that browsers use.
-This process exits when the root process does.
+first sends one line of settings. These are the certificate, the secret of the one-time login link, the host name, and
+all names under which browsers reach this host. This process exits when the root process does.
 """
 
 from __future__ import annotations

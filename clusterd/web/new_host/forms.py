@@ -19,9 +19,9 @@ _Model = TypeVar("_Model", bound=BaseModel)
 
 
 class Invitation(NamedTuple):
-    """The text that an administrator has copied from a member. Each part may be missing.
+    """The cluster member to contact and the join token, as found in a pasted invitation. Either may be empty.
 
-    member: an address, or the string from `clusterctl join-info`.
+    member: the member's address, or the string from `clusterctl join-info`.
     """
 
     member: str = ""
@@ -29,7 +29,10 @@ class Invitation(NamedTuple):
 
 
 def find_invitation(text: str) -> Invitation:
-    """Find the member and the token in a copied text, such as the output of `clusterctl node invite`."""
+    """Extract the cluster member to contact and the join token from pasted text.
+
+    The text may be the output of `clusterctl node invite`, for example.
+    """
     words = [word.strip("'\"`") for word in text.split()]
     token = next((word.upper() for word in words if tokens.is_token(word.upper())), "")
     others = [word for word in words if word.upper() != token]

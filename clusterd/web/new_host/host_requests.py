@@ -1,7 +1,7 @@
 """Defines the requests that the setup page sends to its root process (clusterd/web/new_host/setup_page.py).
 
-The page runs without privileges and talks to the network. Therefore the root process accepts only these requests, and
-checks every field again before a worker acts on it. Each request and each answer is a line of JSON.
+The page's process runs without privileges and is exposed to the network. The root process therefore accepts only these
+requests, and validates every field again before a worker acts on it. Each request and each answer is a line of JSON.
 """
 
 from __future__ import annotations
@@ -60,8 +60,8 @@ class OwnLink(_Strict):
 class _Change(_Strict):
     """A request that changes this host.
 
-    links:   link -> this host's address. If empty, the command chooses.
-    dry_run: only check, and change nothing.
+    links:   this host's address on each link. If empty, the command chooses the addresses.
+    dry_run: True to run only the checks and change nothing.
     """
 
     links: Annotated[dict[_LinkNumber, OwnLink], Field(max_length=MAX_LINKS)] = {}
@@ -76,7 +76,10 @@ class _Change(_Strict):
 
 
 class Create(_Change):
-    """Create a cluster with this host as its first node. password: needed to add nodes later; "" for none."""
+    """A request to create a cluster with this host as its first node.
+
+    password: the password that is needed to add nodes later, or "" for none.
+    """
 
     kind: Literal["create"] = "create"
     name: Annotated[str, AfterValidator(names.cluster_name)]
@@ -105,7 +108,7 @@ class Join(_Change):
     force: bool = False
 
     def shown_words(self) -> list[str]:
-        """See `Create.shown_words`."""
+        """Return the equivalent `clusterctl` arguments. Secrets are omitted, because the command prompts for them."""
         fingerprint = ["--fingerprint", self.fingerprint] if self.fingerprint else []
         return ["join", self.member, *self._options(), *fingerprint, *(["--force"] if self.force else [])]
 

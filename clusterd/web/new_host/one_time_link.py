@@ -19,7 +19,7 @@ AGAIN = "press Ctrl-C on the terminal and run `clusterctl web` again"
 
 
 class OneTimeLink:
-    """The secret of the link, and the session of the browser that has used it."""
+    """Holds the secret of the setup page's one-time link, and the session of the browser that has used the link."""
 
     def __init__(self, secret: str) -> None:
         self._secret, self._session = secret, ""

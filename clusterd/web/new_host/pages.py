@@ -94,7 +94,10 @@ class SetupPages:
     # -- pages -----------------------------------------------------------------------------------------------
 
     async def _open(self, request: Request) -> Response:
-        """Ask for a click before the link is used, because programs may follow links to preview them."""
+        """Redeem the one-time link when the user clicks to confirm.
+
+        Merely fetching the link does not use it up, because some programs fetch links to show previews.
+        """
         if self._link.is_open_in(request):
             return RedirectResponse("/", 303)
         once = request.query_params.get("once", "")[:MAX_REPEATED]
@@ -153,7 +156,7 @@ class SetupPages:
         return self._render(request, "progress", command=self._command, result=self._result)
 
     async def _continue(self, request: Request) -> Response:
-        """Send the browser to the cluster's web interface on this host, and end this page and its session."""
+        """Redirect the browser to the cluster's web interface on this host, and shut down the setup page."""
         if not self._result:
             return RedirectResponse("/progress", 303)
         host = request.url.hostname or ""
@@ -177,7 +180,7 @@ class SetupPages:
         return self._networks
 
     async def _check(self, request: Create | Join) -> Command:
-        """Run a command with --dry-run and return it when it has ended."""
+        """Run a command with --dry-run, and return its `Command` object once it has ended."""
         command = _describe(request, {})
         command.status = (await self._root.send(request, _collect(command)))["status"]
         return command

@@ -29,9 +29,9 @@ class RootProcess:
             self._answers.put_nowait(json.loads(line))
 
     async def send(self, request: Request, on_output: Callable[[str], Awaitable[None]] | None = None) -> dict[str, Any]:
-        """Return the answer to a request. Raises Failed if it was refused.
+        """Send a request to the root process and return its answer. Raises Failed if the request is refused.
 
-        on_output: called with each message of the worker.
+        on_output: called with each message from the worker that runs the request.
         """
         async with self._turn:
             self._writer.write(request.model_dump_json().encode() + b"\n")

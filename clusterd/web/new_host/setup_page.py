@@ -41,7 +41,11 @@ _START = 20.0
 
 
 class OpenPage(TypedDict):
-    """The address of the page. expires: Unix time. fingerprint: of its temporary certificate."""
+    """Describes how to reach the setup page.
+
+    expires:     the Unix time at which the page closes if it stays idle.
+    fingerprint: the fingerprint of the page's temporary certificate.
+    """
 
     url: str
     expires: float
@@ -85,10 +89,13 @@ def serve_setup_page(address: str | None, on_open: Callable[[OpenPage], None], s
 
 
 def describe_new_member(request: Create | Join) -> dict[str, str]:
-    """Return what the setup page needs to send its user to the cluster's web interface. Unknown values are "".
+    """Return the data that the setup page needs to redirect its user to the cluster's web interface.
+
+    Unknown values are "". The result includes these keys:
 
     certificate: the fingerprint of this host's new certificate.
-    once:        the secret of a one-time link, only for a new cluster. A cluster that was joined has its own users.
+    once:        the secret of a one-time login link. It is set only for a newly created cluster, because an existing
+                 cluster already has its own users.
     """
     found = {"certificate": "", "once": "", "cluster": ""}
     # The daemon has just been started.
@@ -101,7 +108,10 @@ def describe_new_member(request: Create | Join) -> dict[str, str]:
 
 
 def _own_address(name: str) -> str:
-    """Return the address that this host's name resolves to, or else its first usable one. Raises UsageError."""
+    """Return the address that this host's name resolves to, or else the first usable address of its interfaces.
+
+    Raises UsageError if there is neither.
+    """
     try:
         return addresses.default_address(name, addresses.DEFAULT_IP_VERSION)
     except UsageError:
@@ -150,7 +160,7 @@ def _start(listening: socket.socket) -> socket.socket:
 
 
 def _await_ready(channel: socket.socket, start: dict[str, Any]) -> None:
-    """Send the page's process what it needs, and wait until it serves the page. Raises Failed."""
+    """Send the startup settings to the setup page's process, and wait until it is ready. Raises Failed."""
     channel.settimeout(_START)
     try:
         channel.sendall(json.dumps(start).encode() + b"\n")
@@ -163,7 +173,7 @@ def _await_ready(channel: socket.socket, start: dict[str, Any]) -> None:
 
 @contextlib.contextmanager
 def _survive_hangup(requests: SetupRequests) -> Iterator[None]:
-    """Let a running command finish if the terminal is closed. Otherwise, a closed terminal closes the page."""
+    """Make SIGHUP stop the setup page, unless a command is running or has already succeeded."""
 
     def on_hangup(*_: object) -> None:
         if not requests.running and requests.done is None:

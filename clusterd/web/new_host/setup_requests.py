@@ -1,8 +1,8 @@
 """Answers the requests of the setup page with root's permissions.
 
-An attacker may have taken over the page's process. Therefore this process accepts only the requests in
-host_requests.py, one at a time, and passes each to a worker. It answers with lines of JSON: {"output": text} for each
-message of the worker, then an object with the exit status or an error.
+An attacker may have taken over the page's process. This process therefore accepts only the requests defined in
+host_requests.py, one at a time, and passes each to a worker. It answers with lines of JSON. Each message from the
+worker is sent as {"output": text}. The last line is an object with the exit status or an error.
 """
 
 from __future__ import annotations
@@ -56,7 +56,10 @@ class SetupRequests:
         """The request that has succeeded. No other may follow."""
 
     def serve(self) -> None:
-        """Answer requests until the page exits, is idle for IDLE seconds, or FAREWELL seconds after a success."""
+        """Answer requests until the setup page's process exits or a timeout expires.
+
+        The timeout is IDLE seconds without a request, or FAREWELL seconds after a command has succeeded.
+        """
         until = time.monotonic() + IDLE
         while (line := self._read_line(until)) is not None:
             was_done = self.done
@@ -65,7 +68,10 @@ class SetupRequests:
                 until = time.monotonic() + (IDLE if self.done is None else FAREWELL)
 
     def _read_line(self, until: float) -> bytes | None:
-        """Return the next request, or None if the page has exited, `until` has passed or the request is too large."""
+        """Return the next request line from the setup page's process.
+
+        Return None if that process has exited, the deadline `until` has passed, or the request is too large.
+        """
         while b"\n" not in self._buffer:
             self._channel.settimeout(max(0.001, until - time.monotonic()))
             try:

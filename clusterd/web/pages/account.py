@@ -20,13 +20,19 @@ from clusterd.web.requests import address_of, read_form
 
 
 class AccountPage:
-    """Answers requests for the page. service: a client with the permissions of the web service."""
+    """Serves the page on which users manage their second factor.
+
+    service: a daemon client with the permissions of the web service.
+    """
 
     def __init__(self, service: AsyncClient) -> None:
         self._service = service
 
     async def load(self, request: Request, _: AsyncClient, status: Status) -> Mapping[str, Any] | Response:
-        """Show the second factor's state, or apply the submitted form. Only the form holds a key until confirmed."""
+        """Show whether the user has a second factor, or apply the submitted form.
+
+        A new TOTP key is kept only in the form until the user has confirmed it with a code.
+        """
         ticket = request.cookies.get(COOKIE, "")[:MAX_SECRET]
         session, key, error = await self._service.renew_session(ticket), "", None
         if request.method == "POST":

@@ -29,7 +29,7 @@ _RANKS = {"good": 0, "usable": 1, None: 2, "bad": 3}  # None: not measured yet
 
 
 def _choose_best(dialog: Dialog, qualities: Mapping[Targets, NetworkQuality]) -> Dialog:
-    """Return the dialog with the best network as the default, the first one if several are equal."""
+    """Return the dialog with the network preselected that has the best measured quality. In a tie, the first wins."""
 
     def rank(choice: Choice) -> int:
         quality = qualities.get(choice.targets)
@@ -45,7 +45,7 @@ def _choose_best(dialog: Dialog, qualities: Mapping[Targets, NetworkQuality]) ->
 class ChangePages:
     """Answers requests for dialogs and for the output of their commands.
 
-    dialogs: name -> builds the dialog.
+    dialogs: the function that builds each dialog, by dialog name.
     """
 
     def __init__(self, commands: Commands, measurements: Measurements, dialogs: Mapping[str, Build]) -> None:
@@ -107,7 +107,7 @@ class ChangePages:
         return await self._measurements.read([choice.targets for choice in choices if choice.targets])
 
     def show_last_command(self, request: Request) -> Response | None:
-        """Show a command to the browser that started it, even though the command may have ended that session."""
+        """Show a command's output to the browser that started it, even if the command has logged the user out."""
         command = self._commands.find_last(request.path_params["id"], request.cookies.get(COOKIE, ""))
         if command is None or "x-parts" in request.headers:  # an open page loads itself again
             return None
@@ -117,7 +117,7 @@ class ChangePages:
         return response
 
     async def load_command(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any] | Response:
-        """Show a command, or repeat one whose outcome is unknown under the same operation id."""
+        """Show a command's output. On POST, retry a command whose outcome is unknown, with the same operation id."""
         caller = await caller_of(request, cluster)
         command = self._commands.find(request.path_params["id"], caller.name)
         if request.method == "POST" and command.again and command.may_have_happened:

@@ -22,7 +22,7 @@ _ORDER = {"problem": 0, "warning": 1, "ok": 2}
 
 
 class CheckPages:
-    """Answers requests for checks of this node."""
+    """Serves the pages that run `clusterctl doctor` on this node and show its findings."""
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
@@ -34,7 +34,10 @@ class CheckPages:
         return RedirectResponse(f"/checks/{command.id}", 303)
 
     async def load(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
-        """Return the findings, worst first, or None while the checks run."""
+        """Return the template variables with the findings of `clusterctl doctor`, worst first.
+
+        The findings are None while the checks are still running.
+        """
         command = self._commands.find(request.path_params["id"], (await cluster.connect()).user)
         if command.status is None:
             return {"command": command, "found": None, "skipped": {}}
@@ -45,7 +48,7 @@ class CheckPages:
 
 
 def _group_skipped(checks: Sequence[Mapping[str, Any]]) -> dict[str, list[str]]:
-    """Return the names of the checks that were skipped for each reason."""
+    """Return the names of the skipped checks, grouped by the reason for skipping them."""
     groups: dict[str, list[str]] = {}
     for one in checks:
         if one["state"] is None:

@@ -1,6 +1,6 @@
-"""The options of Proxmox VE for all nodes: forms for two of them, and the file datacenter.cfg as text.
+"""The page for Proxmox VE's datacenter options: forms for two options, and a text editor for datacenter.cfg.
 
-Nobody's change is overwritten: the page sends the revision that the user has seen (clusterd/web/saving.py).
+Concurrent changes are never overwritten, because the page submits the revision that it showed (clusterd/web/saving.py).
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ async def load(request: Request, cluster: AsyncClient, status: Status) -> Mappin
 
 
 async def _read(cluster: AsyncClient) -> Draft:
-    """Return the present version of the file, or an empty one with revision 0."""
+    """Return the current version of datacenter.cfg, or an empty version with revision 0 if the file does not exist."""
     try:
         file = await cluster.cat(DATACENTER)
     except NotFound:
@@ -60,7 +60,7 @@ async def _read(cluster: AsyncClient) -> Draft:
 
 
 def _set_options(text: str, form: Mapping[str, str]) -> str:
-    """Return the text with the properties that a form changes. The lines of all other options stay as they are."""
+    """Apply a submitted form's changes to the text of datacenter.cfg. The lines of other options stay unchanged."""
     for option, names in _FORMS.items():
         present = read_properties(text, option)
         wanted = {name: form[name].strip() for name in names if name in form}

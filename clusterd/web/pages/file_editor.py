@@ -34,7 +34,7 @@ send a form while the session or the daemon is gone, so it loses no larger text 
 
 
 class FileEditor:
-    """Answers requests for the page."""
+    """Serves the page on which users edit or upload a file."""
 
     def __init__(self) -> None:
         self._users = asyncio.Semaphore(_LARGE_FORMS)
@@ -57,7 +57,7 @@ class FileEditor:
         return _form(request, attempt.draft, upload.fields.get("ending", ""), attempt)
 
     async def keep(self, request: Request, error: ClientError) -> Mapping[str, Any]:
-        """Return the variables to redisplay a form that never reached the daemon, such as after the session ended."""
+        """Return the template variables that show the user's input again after an error, such as an expired session."""
         if not hasattr(request.state, "upload"):
             request.state.upload = await read_upload(request, _SMALL_FORM)
         upload: Upload | None = request.state.upload

@@ -1,4 +1,4 @@
-"""Lists the routes of the pages with files. A page's address is that of its file, with the action as a parameter:
+"""Lists the routes of the file browser. The URL path names the file, and a query parameter selects the action.
 
 /files/PATH                 the file or directory
 /files/PATH?download        the file's content

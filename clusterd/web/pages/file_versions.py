@@ -19,7 +19,10 @@ _CHANGES = 1000
 
 
 class FileVersions:
-    """Serves the comparison page. commands: runs the comparison in a separate process, because it can be slow."""
+    """Serves the page that compares two versions of a file.
+
+    commands: runs the comparison in a separate process, because it can be slow.
+    """
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
@@ -44,7 +47,7 @@ class FileVersions:
 
 
 async def _refuse_private_past(cluster: AsyncClient, path: str, since: int) -> None:
-    """Raise Denied if the file was private at revision `since`. It may have been moved to a public path later."""
+    """Raise Denied if the file was private at revision `since`, even if it has been moved to a public path later."""
     if (await cluster.stat(path))["type"] != "file":
         raise UsageError(f"{path} is a directory", "compare its files one by one")
     for change in (await cluster.history(path, _CHANGES))["changes"]:

@@ -46,7 +46,7 @@ async def load(request: Request, cluster: AsyncClient, status: Status) -> Mappin
 
 
 async def _find_end(cluster: AsyncClient, path: str) -> PastChange:
-    """Return the change that has removed or renamed an entry. Raises NotFound if there is no record of it."""
+    """Return the change that removed or renamed a file or directory. Raises NotFound if the history has none."""
     for change in (await cluster.history(path, 1))["changes"]:
         if change["op"] in ("rm", "mv"):
             return change

@@ -63,7 +63,7 @@ def _parse_number(text: str) -> float:
 
 
 def _by_day(entries: Sequence[LogEntry]) -> list[tuple[str, list[LogEntry]]]:
-    """Return the entries with a heading for each day."""
+    """Group the cluster log entries by day, with a heading for each day."""
     return [(_heading(day), list(group)) for day, group in groupby(entries, lambda entry: _day_of(entry["time"]))]
 
 
@@ -78,7 +78,7 @@ def _heading(day: date) -> str:
 
 
 def _command(node: str | None, kinds: Sequence[str] | None, start: str, end: str) -> str:
-    """Return the command that shows the same entries."""
+    """Return the `clusterctl` command that shows the same log entries as the history page."""
     options = {"--of": node, "--kind": ",".join(kinds or ()), "--since": start, "--until": end}
     words = [word for option, value in options.items() if value for word in (option, value)]
     return shlex.join(["clusterctl", "log", *words])

@@ -20,7 +20,7 @@ _YEAR = 365 * 86400
 
 
 async def set_theme(request: Request) -> Response:
-    """Store the chosen colors in the browser, and return to the page."""
+    """Store the chosen color theme in a cookie, and redirect back to the previous page."""
     fields = await read_form(request)
     response = RedirectResponse(local_path(fields.get("next", "")), 303)
     theme = fields.get("theme", "")
@@ -51,7 +51,10 @@ class LoginPage:
         return await self._form(request, query.get("once", "")[:MAX_REPEATED], query.get("next", "/"))
 
     async def log_in(self, request: Request) -> Response:
-        """Check a submitted login form. One-time links also need a form, because link previews would use them up."""
+        """Log a user in with the submitted form.
+
+        One-time links are redeemed through this form too. Otherwise, a program that previews a link would use it up.
+        """
         fields: Mapping[str, str] = {}
         try:
             fields = await read_form(request)
@@ -68,7 +71,8 @@ class LoginPage:
     async def log_out(self, request: Request) -> Response:
         """End the session on all nodes. If that fails, still delete the browser's ticket, and show the error.
 
-        A running command needs its session to finish, so the session stays valid for up to LAST_SECONDS.
+        A running command cannot finish without a valid session. If one is running, the session therefore stays valid
+        for up to LAST_SECONDS.
         """
         response: Response = RedirectResponse("/login", 303)
         ticket = request.cookies.get(COOKIE, "")

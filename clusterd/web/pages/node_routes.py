@@ -34,5 +34,8 @@ def routes(callers: Callers, service: AsyncClient, commands: Commands) -> list[B
 
 
 def _show_nodes(_: Request) -> Response:
-    """Redirect to the node list. Browsers send this GET request after a login has interrupted a form submission."""
+    """Redirect to the node list.
+
+    A browser sends this GET request if the user had to log in again while submitting a form.
+    """
     return RedirectResponse("/nodes", 303)

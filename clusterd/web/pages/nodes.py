@@ -55,9 +55,9 @@ async def _guests_of(cluster: AsyncClient, name: str) -> dict[str, list[int]] | 
 
 
 def _find_elsewhere(request: Request, status: Status, shown: int) -> str:
-    """Return this page's URL on another online node, preferably on the node `shown`.
+    """Return the URL of this page on another online node, or "" if no other node is online.
 
-    Return "" if there is none.
+    shown: the id of the node to prefer if it is online.
     """
     others = [node for node in status["nodes"] if node["online"] and not node["local"]]
     others.sort(key=lambda node: node["id"] != shown)
@@ -71,7 +71,10 @@ def _find_elsewhere(request: Request, status: Status, shown: int) -> str:
 async def _describe(
     cluster: AsyncClient, status: Status, nodes: list[Node], versions: Mapping[str, RunningVersion]
 ) -> list[dict[str, Any]]:
-    """Return the template variables for each node. versions: node name -> software version, where already known."""
+    """Return the template variables for each node.
+
+    versions: the software versions that are already known, by node name.
+    """
     survives = predict_losses(status)
     lines = (await cluster.metrics(NODE_KEY))["metrics"]
     samples = {line["node"]: NodeSample.parse(line["text"]) for line in lines}

@@ -21,7 +21,7 @@ from clusterd.web.worker.messages import Order
 
 
 class OptionsPage:
-    """Answers requests for the page."""
+    """Serves the options page, which shows the cluster's settings, users, API tokens, secrets and certificates."""
 
     def __init__(self, commands: Commands) -> None:
         self._commands = commands
@@ -48,7 +48,7 @@ class OptionsPage:
 
 
 async def _read_settings(cluster: AsyncClient, status: Status) -> tuple[SettingValue, ...]:
-    """Return the settings, or nothing if this version cannot read the configuration."""
+    """Return the cluster's settings, or an empty tuple if this version of clusterd cannot parse corosync.conf."""
     try:
         return read_settings((await cluster.config_text())["text"], status["node"]["id"])
     except ConfigError:

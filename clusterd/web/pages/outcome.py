@@ -13,7 +13,7 @@ _SHOWN = 900  # seconds for which templates/trial.html shows an outcome
 
 
 async def close(request: Request) -> Response:
-    """Hide the outcome that a form names, and return to the page."""
+    """Dismiss the notice about a configuration change, and redirect back to the previous page."""
     fields = await read_form(request)
     response = RedirectResponse(local_path(fields.get("next", "")), 303)
     _hide(response, fields.get("time", ""))

@@ -1,6 +1,6 @@
-"""Defines the parts that all pages share: the login, the bar with the state of the cluster, and errors as pages.
+"""Defines what all pages share: the login check, the cluster status bar and the error pages.
 
-Every page works without quorum. If the daemon does not answer, the page says so.
+Every page works without quorum. If the daemon does not respond, the page shows an error.
 """
 
 from __future__ import annotations
@@ -39,10 +39,12 @@ RENEW_AFTER = 15.0
 class Page:
     """Answers requests for one page.
 
-    service: a client with the permissions of the web service.
-    template: file in clusterd/web/templates.
-    keep:    if None, an error replaces the page, even if a form was submitted.
-    logged_out: if None, a user without a session is sent to the login page.
+    service:    a daemon client with the permissions of the web service.
+    template:   a file in clusterd/web/templates.
+    keep:       a function that returns the template variables to redisplay a form after a failed submission. Without
+                it, an error page is shown.
+    logged_out: a function that returns the response for a user without a session. Without it, such users are sent to
+                the login page.
     """
 
     def __init__(
@@ -79,7 +81,10 @@ class Page:
         return response
 
     async def _explain(self, request: Request, error: ClientError, user: str) -> Response:
-        """Return the response to a request that has failed. user: "" if the daemon has not identified them."""
+        """Return the response to a failed request.
+
+        user: the user's name, or "" if the user is not authenticated.
+        """
         code, frame = HTTP_STATUS.get(error.code, 500), {"status": None, "user": "", "may_change": True}
         if not user and len(str(request.url)) > MAX_REPEATED:
             return (

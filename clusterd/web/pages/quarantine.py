@@ -1,6 +1,6 @@
-"""The page that shows and restores this node's quarantined files, which a merge or a join has replaced.
+"""The page that shows and restores this node's quarantined files, which were replaced during a merge or a join.
 
-The button *Restore* sends the old content to the page that saves files (file_editor.py). It never overwrites a change
+The *Restore* button submits the old content to the file editor (file_editor.py). A restore never overwrites a change
 that the user has not seen.
 """
 
@@ -46,7 +46,7 @@ async def load(request: Request, cluster: AsyncClient, _: Status) -> Mapping[str
 
 
 async def _compare(cluster: AsyncClient, path: str, data: bytes) -> Mapping[str, Any]:
-    """Return a quarantined file and its difference to the current one."""
+    """Return the template variables for a quarantined file, including a diff against the current version."""
     try:
         current = await cluster.cat(path)
     except NotFound:

@@ -31,7 +31,7 @@ def version(status: Status) -> Row:
 
 
 def cluster_status(status: Status) -> list[Row]:
-    """Return the cluster, then its nodes. A host without a cluster returns only itself."""
+    """Return a row for the cluster, followed by a row for each node. A standalone host has only its node row."""
     cluster, alone = status["cluster"], status["cluster"].get("standalone", False)
     whole = {
         "type": "cluster",
@@ -105,7 +105,7 @@ def _newest(lines: Mapping[str, list[str]], prefixes: tuple[str, ...], name: str
 
 
 def _numbers(line: list[str], columns: Mapping[str, int]) -> Row:
-    """Return the columns that contain numbers. Programs write `U` for an unknown number."""
+    """Parse the numeric columns of a metrics line. Skip unknown values, which are written as `U`."""
     found: Row = {}
     for field, column in columns.items():
         text = line[column] if column < len(line) else ""

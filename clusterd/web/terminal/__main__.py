@@ -1,7 +1,7 @@
-"""clusterd-terminal: runs `login` for one terminal in the web interface, which asks for an account of this host.
+"""clusterd-terminal: runs `login` for one terminal in the web interface. `login` asks for an account on this host.
 
-systemd starts it for each connection of the web service (clusterd-terminal.socket), as root and in a unit of its own.
-The daemon decides whether the user may open a terminal, and the cluster log records each use.
+systemd starts this program for each connection from the web service (clusterd-terminal.socket). Each instance runs as
+root in its own unit. The daemon decides whether the user may open a terminal, and the cluster log records each use.
 """
 
 from __future__ import annotations
@@ -59,7 +59,10 @@ def command(socket_path: str) -> int:
 
 
 def receive_opening(browser: socket.socket) -> Opening:
-    """Return the first message, and leave the following ones for the session. Raises InvalidMessage and OSError."""
+    """Read the first message from the socket, leaving later messages unread.
+
+    Raises InvalidMessage if the message is malformed, and OSError if the socket cannot be read.
+    """
     browser.settimeout(_OPENING_TIMEOUT)
     line = bytearray()
     while not line.endswith(b"\n"):
@@ -73,7 +76,8 @@ def receive_opening(browser: socket.socket) -> Opening:
 def record_start(path: str, opening: Opening) -> str:
     """Record in the cluster log that a user is opening a terminal, and return the user's account name.
 
-    Raises Denied if terminals are off or the user is not an administrator, and other ClientErrors.
+    Raises Denied if terminals are disabled or the user is not an administrator.
+    Raises another ClientError if a request to the daemon fails.
     """
     with Client(path, name="clusterd-terminal", credential=opening.credential, origin=opening.address) as client:
         if not client.status()["cluster"].get("terminal"):
@@ -90,7 +94,10 @@ def record_start(path: str, opening: Opening) -> str:
 
 
 def record_end(path: str, address: str, user: str, seconds: float) -> None:
-    """Write the end and the duration of a session to the cluster log. The user's credential may have expired."""
+    """Record the end and the duration of a terminal session in the cluster log.
+
+    This also works if the user's credential has expired in the meantime.
+    """
     minutes, rest = divmod(round(seconds), 60)
     duration = f"{f'{minutes} min ' if minutes else ''}{rest} s"
     deadline = Deadline(_RECORD_WITHIN)

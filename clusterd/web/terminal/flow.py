@@ -23,7 +23,10 @@ class OutputFlow:
         self._paid_until = 0.0  # when the bytes sent so far would have been sent at RATE
 
     def delay(self, now: float) -> float | None:
-        """Return the seconds until more output may be sent, or None until the browser acknowledges earlier output."""
+        """Return the number of seconds until more output may be sent.
+
+        Return None if the browser must first acknowledge earlier output.
+        """
         if self._sent - self._shown >= WINDOW:
             return None
         return max(0.0, self._paid_until - BURST / RATE - now)
@@ -33,5 +36,8 @@ class OutputFlow:
         self._paid_until = max(self._paid_until, now) + count / RATE
 
     def on_shown(self, total: int) -> None:
-        """Record the browser's acknowledgment. total: the number of bytes that it has displayed since the start."""
+        """Record that the browser has acknowledged output.
+
+        total: the number of bytes that the browser has displayed since the terminal was opened.
+        """
         self._shown = min(max(self._shown, total), self._sent)

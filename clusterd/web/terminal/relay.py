@@ -1,11 +1,11 @@
 """Connects browsers to the terminals of all nodes.
 
-The terminal itself is a process of clusterd-terminal on its node, which this service reaches through a local socket.
-The terminal of another node is reached through the web service there. Its certificate must come from the cluster's own
-authority, because it receives the user's credential.
+Each terminal is a clusterd-terminal process. The web service reaches a terminal on its own node through a local socket,
+and a terminal on another node through that node's web service. The other node receives the user's credential, so its
+certificate must be signed by the cluster's own certificate authority.
 
-This module only passes messages on. clusterd/web/terminal/ asks the daemon whether the user may open a terminal.
-Each web service on the way closes the terminal when the user's session or API token ends, or cannot be checked.
+This module only relays messages. clusterd-terminal asks the daemon whether the user may open a terminal. Each web
+service along the way closes the terminal when the user's session or API token ends, or can no longer be verified.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ Send = Callable[[str], Awaitable[None]]
 
 
 async def load_page(request: Request, _: AsyncClient, status: Status) -> Mapping[str, Any]:
-    """Return the variables of the page with a terminal."""
+    """Return the template variables for the terminal page."""
     return {"node": _find_node(status, request.path_params["name"])}
 
 
@@ -64,7 +64,10 @@ class Terminals:
         ]
 
     async def open(self, browser: WebSocket) -> None:
-        """Connect a browser, or another node's web service, to a terminal until one of them ends."""
+        """Relay messages between a client and a terminal until either side closes the connection.
+
+        The client is a browser or another node's web service.
+        """
         try:
             credential = credential_of(browser)
             async with self._callers.client_for(browser) as cluster:
@@ -113,7 +116,7 @@ class Terminals:
 
 
 async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
-    """Use a terminal of this node. Raises OSError."""
+    """Connect the browser to a terminal on this node. Raises OSError."""
     reader, writer = await asyncio.open_unix_connection(SOCKET)
 
     async def send(text: str) -> None:
@@ -138,10 +141,10 @@ async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
 
 
 class _NodeConnection(ClientConnection):
-    """A connection that checks the node's name in the certificate before sending the request.
+    """A WebSocket connection to another node that checks the node's name in its certificate before sending the request.
 
-    The built-in host name check would send the name (SNI). The node might then present its custom certificate instead
-    of the one from the cluster's authority.
+    The built-in host name check is not used, because it would send the name to the node (SNI). The node might then
+    present its custom certificate instead of the one signed by the cluster's certificate authority.
     """
 
     async def handshake(self, *args: Any, **kwargs: Any) -> None:
@@ -152,7 +155,7 @@ class _NodeConnection(ClientConnection):
 
 
 async def _open_there(browser: WebSocket, node: Node, credential: str, authority: bytes) -> None:
-    """Use a terminal of another node through the web service there. Raises OSError."""
+    """Connect the browser to a terminal on another node, through that node's web service. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # see _NodeConnection
     context.load_verify_locations(cadata=authority.decode("ascii"))

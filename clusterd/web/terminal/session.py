@@ -79,7 +79,10 @@ class Session:
         self._browser.close()
 
     def wait(self) -> None:
-        """Give the program time to end the user's session. systemd then kills what is left in this unit."""
+        """Wait briefly for the program to close the user's login session and exit.
+
+        Afterward, systemd kills any processes that remain in this unit.
+        """
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._program.wait(_END_WITHIN)
 

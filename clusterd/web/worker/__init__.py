@@ -1,1 +1,1 @@
-"""The process that runs one workflow of clusterd/admin/ for a page, with the rights of the page's user."""
+"""The worker process, which runs one workflow from clusterd/admin/ with the permissions of a web interface user."""

@@ -58,13 +58,16 @@ class Job:
         return name in self.order.values
 
     def text(self, name: str) -> str:
-        """Return a value. Raises UsageError if it is missing."""
+        """Return the value of the named argument or option. Raises UsageError if it is missing."""
         if not self.has(name):
             raise UsageError(f"{name} is missing")
         return self.order.values[name]
 
     def parse(self, name: str, parse: Callable[[str], _T]) -> _T:
-        """Convert a value with a function that raises ValueError. Raises UsageError."""
+        """Convert the named argument or option with the function `parse`.
+
+        Raises UsageError if the value is missing, or if `parse` raises ValueError.
+        """
         text = self.text(name)
         try:
             return parse(text)
@@ -75,7 +78,10 @@ class Job:
         return self.parse(name, parse) if self.has(name) else None
 
     def number(self, name: str, low: int, high: int) -> int:
-        """Return a whole number from `low` to `high`. Raises UsageError."""
+        """Return the named argument or option as an integer.
+
+        Raises UsageError unless it is a whole number from `low` to `high`.
+        """
         text = self.text(name)
         if not (text.isascii() and text.isdigit() and len(text) < 20 and low <= int(text) <= high):
             raise UsageError(f"{name}: invalid value {text!r}: expected a whole number from {low} to {high}")
@@ -85,13 +91,16 @@ class Job:
         return self.number(name, low, high) if self.has(name) else None
 
     def read_secret(self) -> str:
-        """Return the first line of the secret. Raises UsageError if it is too long."""
+        """Return the first line of the request's password or token. Raises UsageError if it is too long."""
         if len(secret := self.order.secret.partition("\n")[0].rstrip("\r")) > _MAX_SECRET:
             raise UsageError(f"the secret is longer than {_MAX_SECRET} characters")
         return secret
 
     def read_new_password(self, names: Collection[str]) -> str:
-        """Return the new password, or "". Raises UsageError if it is weak. names: words to treat as easy to guess."""
+        """Return the new password from the request, or "" if there is none. Raises UsageError if it is weak.
+
+        names: words that the strength check treats as easy to guess.
+        """
         from clusterd.auth.password import find_weakness
 
         if (secret := self.read_secret()) and (weakness := find_weakness(secret, names)):

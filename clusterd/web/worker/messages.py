@@ -1,7 +1,8 @@
-"""Defines the messages between a page and its worker. Each is one line of JSON.
+"""Defines the messages between a web page and its worker process. Each message is one line of JSON.
 
-The worker reads one Order from standard input, so no secret appears in its arguments. It writes any number of lines
-{"kind", "text"} to standard output, then {"result"} or {"error"}. It exits as the equivalent command would.
+The worker reads one request (Order) from standard input, which keeps secrets off its command line. It writes any
+number of progress messages {"kind", "text"} to standard output, followed by {"result"} or {"error"}. Its exit status
+is that of the equivalent command.
 """
 
 from __future__ import annotations
@@ -37,7 +38,10 @@ class Order:
 
 
 class Line(NamedTuple):
-    """A line of progress. kind: `ok` for a completed step, `warning`, `error`, `plain`, `added` or `removed`."""
+    """A line of a worker's progress output.
+
+    kind: `ok` for a completed step, `warning`, `error`, `plain`, `added` or `removed`.
+    """
 
     kind: str
     text: str
@@ -47,7 +51,7 @@ class Line(NamedTuple):
 
 
 def decode(line: bytes) -> dict[str, Any]:
-    """Return a worker's message. Anything else, such as a line of a traceback, becomes a plain line."""
+    """Decode one line of a worker's output. A non-JSON line, such as part of a traceback, gets the kind `plain`."""
     try:
         if line.startswith(b"{"):
             return dict(json.loads(line))

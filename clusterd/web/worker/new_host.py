@@ -1,4 +1,7 @@
-"""Creates or joins a cluster for the setup page. `Order.secret` holds the whole request, already validated by root."""
+"""Creates or joins a cluster on behalf of the setup page.
+
+The whole setup request arrives in `Order.secret`. The page's root process has already validated it.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ if TYPE_CHECKING:
 
 
 def set_up_host(job: Job) -> Changes:
-    """Run the request's workflow on this host's default files."""
+    """Create or join a cluster as the setup page has requested, using this host's default file paths."""
     request, paths = read_request(job.order.secret.encode()), node_paths(None, None, job.client.path)
     assert isinstance(request, Create | Join)
     links = {link: LinkAddress(own.address, own.priority) for link, own in request.links.items()}
@@ -53,7 +56,7 @@ def set_up_host(job: Job) -> Changes:
 
 @dataclass(frozen=True)
 class _Answers:
-    """Answers the questions of a join (new_node.JoinQuestions) from the form."""
+    """Answers the prompts for joining a cluster (new_node.JoinQuestions) with the values from the setup form."""
 
     request: Join
 

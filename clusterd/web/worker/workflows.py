@@ -35,7 +35,7 @@ def run_workflow(job: Job) -> Result:
 
 
 def _workflow(*commands: str) -> Callable[[Callable[[Job], Result]], None]:
-    """Add a function to WORKFLOWS, for each of these commands."""
+    """Return a decorator that registers a function in WORKFLOWS under each of these command names."""
     return lambda function: WORKFLOWS.update(dict.fromkeys(commands, function))
 
 
@@ -66,7 +66,7 @@ def _examine(job: Job) -> Result:
 
 @_workflow("node invite")
 def _invite(job: Job) -> Result:
-    """Return a new token with the connection details."""
+    """Create an invitation token for a new node, and return it together with the cluster's connection details."""
     from clusterd.admin import invitations
 
     token = invitations.create_token(job.client, None, dry_run=False)

@@ -1,11 +1,11 @@
-"""Decides which users and groups may use corosync's services, by the keys `uidgid.*`.
+"""Decides which users and groups may use corosync's services, based on the cmap keys `uidgid.*`.
 
-Root and its group are always admitted. Others need one of these:
-- A section `uidgid` in corosync.conf, or in a file in the directory `uidgid.d`.
-- A key that another program has set. Pacemaker admits its own daemons in this way.
+Root and its group always have access. Other users and groups need one of the following:
+- A `uidgid` section in corosync.conf, or in a file in the directory `uidgid.d`.
+- A `uidgid.*` key that another program has set. Pacemaker grants its own daemons access in this way.
 
-Root controls the files and the keys on this host, so they grant more rights than a section in corosync.conf
-(docs/reference/security.md).
+Only root on this host controls `uidgid.d` and the cmap keys. Users admitted through either of them therefore get more
+rights than users listed in corosync.conf (docs/reference/security.md).
 """
 
 from __future__ import annotations
@@ -31,9 +31,9 @@ _ALLOWED = u8(1)
 
 
 class AccessList:
-    """Keeps the keys `uidgid.config.*` up to date, and admits programs.
+    """Keeps the cmap keys `uidgid.config.*` up to date, and decides which programs may connect.
 
-    keys:    the default map.
+    keys:    the keys of the default map.
     loading: True while users and groups are being read.
     """
 
@@ -50,7 +50,7 @@ class AccessList:
         self._pause: TimerHandle | None = None  # from the end of a reading
 
     def load(self, text: bytes) -> None:
-        """Read the users and groups in this configuration and in the directory, without blocking the event loop."""
+        """Read the allowed users and groups from the configuration `text` and `uidgid.d`, in a worker thread."""
         self._text, self.loading = text, True
         reading = self._loop.run_in_executor(None, self._read, text)
         reading.add_done_callback(lambda done: self._on_loaded(text, *done.result()))
@@ -76,9 +76,9 @@ class AccessList:
             self.load(self._text)
 
     def admits(self, who: Credentials) -> bool:
-        """Return True if the keys admit this user or its group.
+        """Return True if a `uidgid.*` key grants access to this user or its group.
 
-        After a refusal, the directory is read every few seconds, so that a new file admits the next attempt.
+        After a refusal, `uidgid.d` is reread every few seconds, so that a newly added file applies to the next attempt.
         """
         wanted = f"uid.{who.uid}", f"gid.{who.gid}"
         if any(self.keys.get(f"{prefix}{name}") == _ALLOWED for prefix in ("uidgid.", CONFIGURED) for name in wanted):
@@ -87,7 +87,7 @@ class AccessList:
         return False
 
     def trusts(self, who: Credentials) -> bool:
-        """Return True if a file in the directory, or a key that a program has set, admits this user or its group."""
+        """Return True if this user or its group has access through `uidgid.d` or a key set by a program."""
         for name in (f"uid.{who.uid}", f"gid.{who.gid}"):
             if f"{CONFIGURED}{name}" in self._in_files or self.keys.get(f"uidgid.{name}") == _ALLOWED:
                 return True
@@ -101,10 +101,12 @@ class AccessList:
 
 
 def configured_ids(text: bytes, directory: Path) -> tuple[dict[str, Value], list[str]]:
-    """Return the keys for all users and groups in corosync.conf and the directory, and the problems found.
+    """Return the cmap keys for the users and groups that are granted access, and a list of the problems found.
 
-    This may take long, because the names may have to be looked up on a server.
-    text: the content of corosync.conf.
+    This may be slow, because the names may have to be looked up on a server.
+
+    text:      the content of corosync.conf.
+    directory: the directory with further `uidgid` sections.
     """
     keys: dict[str, Value] = {}
     problems: list[str] = []

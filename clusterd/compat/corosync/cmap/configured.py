@@ -1,6 +1,7 @@
-"""Returns the keys of corosync.conf, with the types that corosync gives them (corosync's coroparse.c).
+"""Converts corosync.conf to cmap keys, with the same types that corosync uses (see corosync's coroparse.c).
 
-Corosync numbers the nodes in the order of the file, and adds this node's position and addresses.
+As in corosync, nodes are numbered in the order in which they appear in the file. Additional keys give this node's
+position in that order and its addresses.
 """
 
 from __future__ import annotations
@@ -49,7 +50,7 @@ _NAMED = {"logger_subsys": "subsys", "logging_daemon": "name"}
 
 
 def configured_keys(config: ClusterConfig) -> dict[str, Value]:
-    """Return all keys of a configuration except `uidgid`, which names users and groups."""
+    """Return the cmap keys for a configuration, excluding the `uidgid` sections, which list users and groups."""
     keys: dict[str, Value] = {"quorum.provider": string("corosync_votequorum"), "totem.version": u32(2)}
     root = parse(config.text, [])
     for name in {section.name for section in root.sections} - {"uidgid"}:
@@ -63,9 +64,10 @@ def configured_keys(config: ClusterConfig) -> dict[str, Value]:
 
 
 def _add(section: Section, path: str, plain: str, keys: dict[str, Value]) -> None:
-    """Add the keys of a section and those below it.
+    """Add the keys of a section and its subsections to `keys`.
 
-    path, plain: the section's path with the numbers of nodes and links, and without them.
+    path:  the section's dotted path, such as `nodelist.node.0.`.
+    plain: the same path without node and link numbers, such as `nodelist.node.`.
     """
     for key in section.keys:
         if plain != "totem.interface." or key.name != "linknumber":  # the number is a part of the path
@@ -87,7 +89,7 @@ def _last(section: Section, name: str, default: str) -> str:
 
 
 def _typed(key: str, text: str) -> Value:
-    """Return the value of a key. `key` is without the numbers of nodes and links."""
+    """Convert `text` to a Value of the type that corosync uses for `key`, a path without node or link numbers."""
     kind = _KINDS.get(key)
     if kind is not None and text.isdecimal():
         return number(kind, int(text))

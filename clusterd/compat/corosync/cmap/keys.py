@@ -1,7 +1,7 @@
-"""Stores keys in byte order and notifies those who track them.
+"""Stores cmap keys, sorted bytewise, and notifies their trackers of changes.
 
-The rules are those of corosync's icmap: setting a key to the value that it already has is not a change, and a tracker
-of a prefix is notified of all keys that start with it.
+The rules are those of corosync's icmap. Setting a key to its current value does not count as a change. A tracker for a
+prefix is notified of changes to all keys that start with that prefix.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Decides which keys programs may set or delete.
+"""Decides which cmap keys programs may set or delete.
 
-Corosync lets programs change its settings on one node until it restarts. Here, the configuration is always the same on
-all nodes, so those keys are read-only. `clusterctl config set` changes them everywhere.
+Corosync lets programs change a setting on a single node, until corosync restarts. In clusterd, the configuration is
+always the same on all nodes, so its keys are read-only. `clusterctl config set` changes them on all nodes.
 """
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ def vote_keys(me: NodeId, status: QuorumStatus, two_node: bool, waits_for_all: b
 
 
 class MemberKeys:
-    """Updates the keys `runtime.members.*`, which also contain the nodes that have left."""
+    """Maintains the keys `runtime.members.*`. Nodes that have left keep their keys."""
 
     def __init__(self, keys: Keys) -> None:
         self._keys = keys
@@ -89,7 +89,7 @@ class MemberKeys:
         self.set_version(version)
 
     def set_version(self, version: int) -> None:
-        """Report the active config_version, which is the same on all members."""
+        """Set the `config_version` key of every current member. The active version is the same on all members."""
         for node in sorted(self._present):
             self._set(node, "config_version", u64(version))
 

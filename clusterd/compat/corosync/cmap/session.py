@@ -46,7 +46,7 @@ class Map(Protocol):
     def set(self, key: str, value: Value, program: str) -> CsError: ...
     def delete(self, key: str, program: str) -> CsError: ...
     def adjust(self, key: str, step: int, program: str) -> CsError:
-        """Add `step` to an integer."""
+        """Add `step` to the integer stored under `key`."""
         ...
 
     def track(self, tracker: Tracker) -> CsError: ...
@@ -54,7 +54,10 @@ class Map(Protocol):
 
 @dataclass(slots=True)
 class _Iterator:
-    """An iteration over the keys with a prefix. last: the key returned last, or ""."""
+    """The state of an iteration over the keys that start with `prefix`.
+
+    last: the most recently returned key, or "" at the start.
+    """
 
     prefix: str
     last: str = ""
@@ -63,8 +66,8 @@ class _Iterator:
 class CmapSession:
     """A program's connection to cmap.
 
-    maps: the maps that the program can select by their position. The first one is selected initially.
-    may_control: False if the program may change only PROCESS_KEYS.
+    maps:        the key-value maps that the program can select by index. The first one is selected initially.
+    may_control: False if the program may change only the keys that start with PROCESS_KEYS.
     """
 
     def __init__(self, client: Client, maps: Sequence[Map], may_control: bool) -> None:
@@ -205,7 +208,7 @@ class CmapSession:
 
 
 def _key(message: bytes) -> str:
-    """Return the key after the header, or "" if there is none."""
+    """Return the key name that follows a request's header, or "" if there is none."""
     length, text = _NAME.unpack_from(message, _BODY)
     return text.partition(b"\0")[0].decode("latin-1") if length else ""
 

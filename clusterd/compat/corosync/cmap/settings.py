@@ -18,9 +18,9 @@ MAX_SIZE = 16 << 20
 
 
 class Settings:
-    """The default map.
+    """The default cmap map, which contains the configuration, the node's state and the keys set by programs.
 
-    cancel_wait: stops the cluster from waiting for all nodes.
+    cancel_wait: called when a program sets `quorum.cancel_wait_for_all`. It stops the wait for the missing nodes.
     """
 
     def __init__(self, cancel_wait: Callable[[], None], log: Log) -> None:
@@ -67,7 +67,10 @@ class Settings:
         return CsError.OK
 
     def _refuse(self, key: str, program: str) -> CsError:
-        """Refuse to change a read-only key. For a configuration key, log once how to change it instead."""
+        """Refuse to change a read-only key.
+
+        If the key comes from corosync.conf, log a hint on how to change it, once per program and key.
+        """
         if (
             is_configured(key)
             and is_valid_name(key)

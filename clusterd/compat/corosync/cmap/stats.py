@@ -1,7 +1,7 @@
-"""The map of statistics: the ring, the links and the connected programs, under corosync's names.
+"""Provides cmap's statistics on the ring, the links and the connected programs, under corosync's key names.
 
-Counters start with the daemon. Programs can reset them through the keys `stats.clear.*`; this affects only what cmap
-shows. Corosync's counters for parts that clusterd does not have are missing.
+The counters are zero when the daemon starts. Programs can reset them through the keys `stats.clear.*`; this affects
+only what cmap shows. Counters for components that exist only in corosync are omitted.
 """
 
 from __future__ import annotations
@@ -92,9 +92,9 @@ def program_stats(connections: Iterable[Connection], closed: Mapping[str, int]) 
 
 
 class Statistics:
-    """The map of statistics, which programs select as map 1.
+    """The cmap map that contains statistics. Programs select it as map 1.
 
-    read: returns the present values.
+    read: a function that returns the current values.
     """
 
     def __init__(self, read: Callable[[], dict[str, Value]], loop: AbstractEventLoop) -> None:

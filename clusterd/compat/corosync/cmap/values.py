@@ -53,7 +53,7 @@ class Value(NamedTuple):
 
 
 def number(kind: Kind, value: float) -> Value:
-    """Return a number. An integer that is too large for its type wraps around, as corosync's counters do."""
+    """Encode a number as a cmap Value. An integer too large for its type wraps around, as corosync's counters do."""
     if kind in _INTEGERS:
         value = int(value) & (1 << 8 * _INTEGERS[kind]) - 1
         return Value(kind, value.to_bytes(_INTEGERS[kind], sys.byteorder))
@@ -101,6 +101,6 @@ def received(kind: int, data: bytes) -> Value | None:
 
 
 def as_integer(value: Value) -> int | None:
-    """Return an integer, or None if the value has another type."""
+    """Decode an integer from a cmap Value. Return None if the value is not of an integer type."""
     found: int | None = struct.unpack(_FORMATS[value.kind], value.data)[0] if value.kind in _INTEGERS else None
     return found
