@@ -48,6 +48,8 @@ class _Progress:
 
 def _run(workflow: Callable[[Job, Session], Awaitable[Result]], job: Job) -> Result:
     """Run a workflow in an event loop, with the rights of the page's user."""
+    if job.dry_run and workflow not in (_migrate, _drain, _take, _protect):
+        raise UsageError(f"{job.order.workflow} has no preview; nothing was changed")
 
     async def connect() -> Result:
         async with AsyncClient(

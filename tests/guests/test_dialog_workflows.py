@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.cli.root import ROOT
 from clusterd.web.worker.job import Job
 from clusterd.web.worker.messages import Order
 from clusterd.web.worker.workflows import run_workflow
@@ -51,3 +52,10 @@ def test_a_copy_is_only_used_with_consent(
     monkeypatch.setattr(Session, "ask", ask)
     order = Order("guest take", {"ID": "100", "--from": "n2", "--to": "n1", **consent})
     assert (Job(order).run(run_workflow), asked) == (status, confirmed)
+
+
+@pytest.mark.parametrize("command", WORKFLOWS)
+def test_a_preview_is_refused_if_the_command_has_no_dry_run(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    Job(Order(command, {"ID": "100", "NODE": "n2"}, dry_run=True)).run(run_workflow)
+    has_dry_run = any("--dry-run" in option.opts for option in ROOT.find(command).options)
+    assert ("has no preview" in capsys.readouterr().out) != has_dry_run
