@@ -229,13 +229,16 @@ def test_the_modes_of_the_mount_follow_the_table(role: str, fixed: int | None, s
 
 NAMES_IN_CODE = {
     r'^\w*(?:PATH|FOLDER|DIRECTORY)(?:: \w+)? = f?"([^/"{][^"]*)"': is_reserved,
-    r'(?:client|cluster)\.(?:cat|stat|ls)\(f?"(?!demo|\.\.)([^"{][^"]*)"': is_reserved,
-    r'^def \w+_path\(.*\n(?:    """.*\n)?    return f?"([^/"{][^"]*)"': is_reserved,
     r'(?:^\w*LOCK = |\.lease\()f?"([^"]+)"': is_reserved_lease,
     r'(?:^GROUP = |\.join_group\()f?"([^"]+)"': is_reserved_group,
     r'(?:^\w*KEY = |\.set_value\()f?"([a-z][^"]*)"': is_reserved_value,
 }
 """The ways in which the code names a path of the tree, a lock, a process group or a status value."""
+LITERAL_PATHS = (
+    r'(?:client|cluster)\.(?:cat|stat|ls)\(f?"(?!demo|\.\.)([^"{][^"]*)"',
+    r'^def \w+_path\(.*\n(?:    """.*\n)?    return f?"([^/"{][^"]*)"',
+)
+"""Paths of the tree that would bypass clusterd/paths.py, and with it the test of that list."""
 OTHER_NAMES = {"discarded", "before-joining", "pve2-node/", "idempotency-key", "backup", "pveproxy-ssl.key"}
 """Matches that are none of these, such as directories on the disk and examples."""
 
@@ -247,8 +250,10 @@ def test_every_name_that_the_product_acts_on_is_reserved():
     for pattern, is_protected in NAMES_IN_CODE.items():
         names = set(re.findall(pattern, code, re.MULTILINE)) - OTHER_NAMES
         assert names and [name for name in names if not is_protected(name)] == [], pattern
+    assert [path for pattern in LITERAL_PATHS for path in re.findall(pattern, code, re.MULTILINE)] == []
 
 
 def test_every_path_in_the_list_of_paths_is_reserved():
     listed = [path for name, path in vars(clusterd.paths).items() if name.isupper()]
+    listed += [make("n1") for name, make in vars(clusterd.paths).items() if name.endswith(("_path", "_folder"))]
     assert listed and [path for path in listed if not is_reserved(path)] == []

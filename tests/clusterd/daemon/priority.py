@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from unittest import mock
 
-ORDINARY = [sys.executable, "-c", "import os, sys; sys.exit(os.sched_getscheduler(0) != os.SCHED_OTHER)"]
+ORDINARY = ["/bin/sh", "-c", "chrt --pid $$ | grep -q SCHED_OTHER"]
 """A command that exits with 0 if it runs with ordinary priority."""
 
 

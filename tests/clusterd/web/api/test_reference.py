@@ -19,7 +19,9 @@ def test_the_description_needs_no_login(node: ServedNode):
 
 def test_fields_are_described_where_they_are_listed(admin: Program):
     schemas = admin.get("/api/v1/openapi.json").json()["components"]["schemas"]
-    assert schemas["Quorum"]["properties"]["reason"]["description"] == "The reason for the verdict, in one sentence."
+    assert schemas["Quorum"]["properties"]["reason"]["description"] == (
+        "Why the node is or is not quorate, in one sentence."
+    )
 
 
 def test_the_reference_shows_each_operation_with_an_example(node: ServedNode):
