@@ -72,7 +72,7 @@ class NameInvalid(Refused):
 
 
 class NoSpace(Refused):
-    """The tree is full, or a limit on leases has been reached (ENOSPC)."""
+    """The operation would exceed the tree's total size or entry count, or a limit on leases (ENOSPC)."""
 
 
 class StagingGone(Refused):

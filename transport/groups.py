@@ -155,7 +155,10 @@ class Groups(Service):
     # ---- ordered events
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
-        """Record the new ring's members, and which of them were also in this node's previous ring."""
+        """Record the new ring's members, and which of them have moved to it together with this node.
+
+        A node that has restarted or been in another ring in between does not count as having moved along.
+        """
         self._members = change.members
         came = {self._me, *change.transitional_members}
         self._stayed = came if self._stayed is None else self._stayed & came

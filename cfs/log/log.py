@@ -200,7 +200,10 @@ class ReplicatedLog:
         return NO_RING
 
     def is_narrow(self, index: int) -> bool:
-        """Return True if the record at `index` was logged in a narrow epoch: one opened without a data majority."""
+        """Return True if the record at `index` was logged in an epoch of kind NARROW.
+
+        Such an epoch was opened without a data majority, the arbiter's vote or a forced recovery.
+        """
         epoch = self.epoch_at(index)
         return any(known.ring_id == epoch and known.kind is EpochKind.NARROW for known in reversed(self._epochs))
 

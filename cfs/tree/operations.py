@@ -95,19 +95,22 @@ _U32 = struct.Struct("!I")
 class Operation:
     """An ordered operation on the store.
 
-    id:         16 random bytes chosen by the client. A retry has the same id, so the operation is applied only once.
+    id:         16 random bytes chosen by the client. A retry has the same id, so the operation is applied
+                only once.
     writer:     the node that proposes the operation.
-    time:       the client's time in Unix nanoseconds, 0 to MAX_TIME. It is used only as the entry's mtime.
-    since:      a log index that was committed before the operation was *first* proposed; 0 = unknown. Every retry has
-                the same value. The operation must be logged after `since`, and at most OUTCOMES indexes after it.
-                Otherwise, it is refused as EXPIRED, because the outcome of an earlier attempt may have been dropped.
-                This ensures that no operation is applied twice. A value that is too small is safe: the operation only
-                expires earlier.
-    condition:  the revision that the entry at `path` must have; 0 = the entry must not exist; None = no condition.
-    conditions: the revisions that a TRANSACTION requires, by path. For a lease, the fencing token is compared instead
-                (cfs/tree/leases.py).
-    parts:      the operations of a TRANSACTION. Their `writer`, `id` and `since` are ignored. A part whose `time` is 0
-                uses the transaction's time.
+    time:       the client's time in Unix nanoseconds, 0 to MAX_TIME. It is recorded as the entry's mtime,
+                in the history and in lease queues, but it affects no decision.
+    since:      a log index that was committed before the operation was *first* proposed; 0 = unknown. Every
+                retry has the same value. The operation must be logged after `since`, and at most OUTCOMES
+                indexes after it. Otherwise, it is refused as EXPIRED, because the outcome of an earlier
+                attempt may have been dropped. This ensures that no operation is applied twice. A value that
+                is too small is safe: the operation only expires earlier.
+    condition:  the revision that the entry at `path` must have; 0 = the entry must not exist; None = no
+                condition.
+    conditions: the revisions that a TRANSACTION requires, by path. For a lease, the fencing token is
+                compared instead (cfs/tree/leases.py).
+    parts:      the operations of a TRANSACTION. Their `writer`, `id` and `since` are ignored. A part whose
+                `time` is 0 uses the transaction's time.
     """
 
     id: bytes

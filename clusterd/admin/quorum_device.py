@@ -170,8 +170,9 @@ def is_far(round_trip: float) -> bool:
 def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bool:
     """Return True if the arbiter accepts the cluster's existing key, so that no token is needed.
 
-    A key that was issued for a different set of nodes is not tried. It may belong to another cluster, because version
-    0.3.0 left the original cluster's key in a cluster restored from a backup.
+    If no arbiter is configured, the key is tried only if it was issued for all current nodes. Any other key
+    may belong to another cluster, because version 0.3.0 left the original cluster's key in a cluster
+    restored from a backup.
 
     Raises Failed if the arbiter cannot be reached.
     """

@@ -41,7 +41,10 @@ def is_token(text: str) -> bool:
 
 
 def is_partial_token(text: str) -> bool:
-    """Return True if the text is only the part of a token before the dot. A double-click selects only that part."""
+    """Return True if the text is a truncated token that still has its whole secret.
+
+    For example, a double-click selects only the part before the dot.
+    """
     return _PARTIAL_TOKEN.fullmatch(text) is not None
 
 

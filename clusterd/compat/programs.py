@@ -140,7 +140,7 @@ class CompatServices:
 
     @property
     def in_ring(self) -> bool:
-        """True while a ring is active. At other times, the services refuse new programs with EAGAIN."""
+        """True while a ring is active. At other times, corosync's services refuse new programs with EAGAIN."""
         return self._verdict is not None
 
     def check_access(self, credentials: Credentials) -> int:

@@ -105,7 +105,7 @@ def _names(status: Status, nodes: Sequence[int]) -> list[str]:
 
 
 def witness_problem(status: Status, repair_hint: str | None = None) -> Problem | None:
-    """Return a problem if this partition lacks the newest writes, or if the arbiter has no record of them.
+    """Return a problem if this partition lacks the newest writes, or the arbiter cannot tell who has them.
 
     repair_hint: the fix to suggest if the newest writes were in a member's damaged store.
     """

@@ -26,7 +26,8 @@ def current_entries(client: Client, path: str = "") -> dict[str, Entry]:
 def compare(client: Client, kept: DiscardedEntry, entry: Entry | None) -> str:
     """Compare an earlier version of a tree entry with its current version.
 
-    Return `same` if they match, `other` if they differ, or `missing` if the entry no longer exists.
+    Return `same` if they match, `other` if they differ, or `missing` if the entry no longer exists. If the
+    earlier version records a removal, an absent entry counts as `same`.
     """
     if kept.type == "removed":
         return "other" if entry else "same"

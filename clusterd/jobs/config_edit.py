@@ -53,7 +53,8 @@ def change_config(client: Client, edit: Edit, dry_run: bool = False) -> None:
 def prepare_change(client: Client, edit: Edit) -> ConfigChange:
     """Plan an edit of the daemon's active configuration.
 
-    Raises BadArgument if the edited object does not exist.
+    Raises BadArgument if the edit is invalid, for example because its node does not exist or its address is
+    already in use.
     Raises ConfigError if the syntax is invalid before or after the edit.
     """
     present = client.config_text()

@@ -123,9 +123,10 @@ class Registry:
             raise Conflict(text, "switch off its nodes and run the command again, or use another arbiter")
 
     async def enroll_provisionally(self, cluster: str, request: bytes, token: str, former: bytes) -> bytes:
-        """Enroll a key provisionally, until `confirm` is called, and return its certificate.
+        """Enroll a key provisionally, and return its certificate.
 
-        The same conditions apply as in `check`.
+        The key is dropped unless `confirm` is called within PROVISIONAL_TIME. The same conditions apply as in
+        `check`.
         """
         async with self._changing:
             self._check_token(token)

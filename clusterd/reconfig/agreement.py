@@ -327,7 +327,10 @@ class Agreement:
 
     @property
     def _is_decisive(self) -> bool:
-        """True if this ring has quorum and its members know of every configuration change that may have been made."""
+        """True if this ring has quorum and no absent node or lost disk can have a newer configuration.
+
+        Changes in doubt are the exception: an absent node may have applied one of them (in_doubt.py).
+        """
         return self.was_quorate and self._missing == ""
 
     @property
@@ -338,8 +341,9 @@ class Agreement:
     def least_accepted(self) -> int | None:
         """Return the lowest configuration version that this node would accept from a node outside the ring.
 
-        Return None if it would accept no version, which is the normal case for a node with quorum. The exception is
-        a node that has voted for a change and does not know the outcome.
+        Return None if it would accept no version, which is the normal case for a node with quorum. There are
+        two exceptions: this node has voted for a change and does not know the outcome, or the store has not
+        ruled out that an absent node or a lost disk has a newer configuration.
         """
         doubtful = self._doubts.highest_version(self.version)
         return None if self._is_decisive and not doubtful else max(self.version + 1, doubtful)

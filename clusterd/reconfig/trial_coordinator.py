@@ -104,7 +104,10 @@ class TrialCoordinator:
         return [f"configuration version {config.config_version} {text}"]
 
     def _disconnects(self, body: bytes) -> list[str]:
-        """Return an objection if the configuration `body` would leave a member with only links that are down."""
+        """Return an objection if the configuration `body` removes every working link to a member.
+
+        There is no objection if `body` also adds a link or changes an address between the two nodes.
+        """
         then = self._active_config.judged
         if then.config.text != body:  # this node is being removed
             return []

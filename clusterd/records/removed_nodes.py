@@ -56,10 +56,10 @@ class RemovalsChanged:
 
 
 class RemovedNodes:
-    """Tracks the 64 most recently removed nodes.
+    """Tracks the 64 most recently removed nodes. Only the latest removal of each node id is kept.
 
-    forgotten: if earlier records were lost, the newest cluster key generation that the nodes in those records may
-               hold. Otherwise 0.
+    forgotten: if earlier records were lost, the newest cluster key generation that the nodes in those
+               records may hold. Otherwise 0.
     """
 
     def __init__(self, known: Iterable[RemovedNode] = (), forgotten: int = 0) -> None:

@@ -38,7 +38,10 @@ def suggest_growth(status: Status) -> Literal["", "first", "second"]:
 
 
 def find_missing(status: Status, links: Sequence[Link]) -> list[dict[str, Any]]:
-    """Return the offline nodes, each with the time it was last reachable. The list is empty while there is quorum."""
+    """Return the offline nodes, each with the time it was last reachable, if their return can restore quorum.
+
+    The list is empty while there is quorum, and on a host that is standalone, removed or in local mode.
+    """
     if status["quorum"]["quorate"] or not is_in_cluster(status):
         return []
     return [{**node, "silent_since": silent_since(node, links)} for node in status["nodes"] if not node["online"]]

@@ -48,9 +48,10 @@ async def switch(
 
 
 async def release(session: Session, confirm: Callable[[], Awaitable[None]], start: str, *, dry_run: bool) -> Released:
-    """Lift the hold on all guests restored from a backup, and start those that are set to start at boot.
+    """Lift the hold on the guests restored from a backup, and start those that would start after a boot.
 
-    Raises Failed if a guest does not start.
+    A protected guest is started if it was running before, and any other guest if `onboot` is set. A guest
+    whose node is not in the cluster stays on hold. Raises Failed if a guest does not start.
 
     confirm: a callback that raises ClientError unless the user confirms that the original cluster is off.
     start:   the command line for starting a single guest. It is suggested in the error's hint.

@@ -93,7 +93,11 @@ class Clusters:
         self._witnessed.pop(name, None)
 
     def restart(self, name: str, now: float) -> None:
-        """Reset a cluster's state as if the arbiter had restarted. Only the record on disk is kept."""
+        """Reset a cluster's state as if the arbiter had restarted. Only the record on disk is kept.
+
+        As after a restart, a ring with only half of the store's votes must wait until the last vote has
+        expired, unless the record names that ring.
+        """
         if (old := self._witnessed.get(name)) is not None:
             log = RateLimitedLog(self._log)
             self._witnessed[name] = WitnessedVotes(Cluster(name, self._events), old.file, now, log)

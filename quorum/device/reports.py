@@ -51,7 +51,7 @@ class _Sent:
 
 
 class Reports:
-    """Tracks this node's configuration, membership and quorum state, and what the arbiter has received of them."""
+    """Tracks this node's configuration, membership and quorum state, and what has been sent to the arbiter."""
 
     def __init__(self, heuristics: Heuristics) -> None:
         self.heuristics = heuristics

@@ -45,7 +45,7 @@ class Part:
 
     @property
     def is_majority(self) -> bool:
-        """True if this ring qualifies for the arbiter's vote, and its intact stores hold a majority of all votes."""
+        """True if this ring qualifies for the vote, and its intact stores have a majority of the store's votes."""
         votes = sum(each.votes for each in self.stores.nodes if each.good)
         return self.judgment.vote and 2 * votes > self.stores.total
 

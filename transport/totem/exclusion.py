@@ -73,7 +73,8 @@ class Echoes:
     def install_allowed_at(self, members: Iterable[NodeId], views: Views, exclusion: float) -> float:
         """Return the earliest time at which a ring of `members` may be installed.
 
-        By that time, the quorum leases of all excluded nodes have expired.
+        By that time, no excluded node's quorum lease relies on this node. An excluded node may still have
+        quorum through other nodes.
 
         exclusion: how many seconds to wait after this node last renewed an excluded node's lease.
         """

@@ -1,14 +1,15 @@
 """Controls ring membership: all transitions between the following four phases.
 
-    gather       exchanges join messages until the nodes agree on a new ring   gather.py, views.py, cliques.py
-    commit       collects the state of the members' old rings                  commit.py
-    recovery     resends old messages; delivers nothing                        recovery.py
-    operational  orders and delivers messages                                  operational.py, ring.py
+    gather       exchanges join messages until the nodes agree on a new ring
+                 (gather.py, views.py, cliques.py)
+    commit       collects the state of the members' old rings (commit.py)
+    recovery     resends old messages; delivers nothing (recovery.py)
+    operational  orders and delivers messages (operational.py, ring.py)
 
 This node joins a ring only if all of these conditions hold:
 - Every member has proposed exactly this ring.
 - The ring's sequence number is reserved on this node's disk.
-- The nodes that the ring leaves out can no longer hold a quorum lease (exclusion.py).
+- No node that the ring leaves out still holds a quorum lease that relies on this node (exclusion.py).
 """
 
 from __future__ import annotations
@@ -434,8 +435,9 @@ class Membership:
     def _check_commit_token(self, token: CommitToken, now: float) -> None:
         """Check a commit token on its first rotation, and start the commit phase if the ring may be formed.
 
-        The token must describe the ring that this node proposes, and the ring's sequence number must be reserved on
-        disk. Also, the nodes that the ring leaves out must no longer hold a quorum lease (exclusion.py).
+        The token must describe the ring that this node proposes, and the ring's sequence number must be
+        reserved on disk. Also, no node that the ring leaves out may still hold a quorum lease that relies on
+        this node (exclusion.py).
         """
         gather = self.phase
         assert isinstance(gather, Gather)

@@ -1,12 +1,13 @@
-"""Runs the Totem single-ring protocol on one node: input, output and timers. The phases are in membership.py.
+"""Runs the Totem single-ring protocol on one node: input, output and timers.
 
-The protocol provides guarantees O1 to O6 in docs/reference/guarantees.md. It excludes a node only when that node can no
-longer hold a quorum lease (exclusion.py). Times are CLOCK_BOOTTIME seconds. No input from a peer can cause an
+The phases are in membership.py. The protocol provides guarantees O1 to O6 in
+docs/reference/guarantees.md. It excludes a node only when that node's quorum lease can no longer rely
+on this node (exclusion.py). Times are CLOCK_BOOTTIME seconds. No input from a peer can cause an
 exception.
 
-A received token is processed in poll_transmit(), not in receive(). This lets a caller drain its sockets before the
-token is processed, which avoids needless retransmissions. If this process was paused, an expired token timeout is
-handled before any other input.
+A received token is processed in poll_transmit(), not in receive(). This lets a caller drain its sockets
+before the token is processed, which avoids needless retransmissions. If this process was paused, an
+expired token timeout is handled before any other input.
 
 After every call, the caller must poll until poll_transmit() and next_event() both return None.
 """

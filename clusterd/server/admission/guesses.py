@@ -60,7 +60,7 @@ class Guesses:
         self._own = {**self._own, table: {**rows, key: Failures(before.failures + 1, now)}}
 
     def total(self, table: Table, name: str) -> Failures:
-        """Return the number of unexpired failures for `name`, summed over all connected nodes."""
+        """Return the unexpired failures for `name` on all connected nodes: their sum and the time of the last one."""
         now, key = self._wall(), short_digest(name)
         found = [rows.get(key, Failures()).left_at(now) for rows in self._all(table)]
         return Failures(sum(one.failures for one in found), max(one.time for one in found))

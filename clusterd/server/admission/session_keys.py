@@ -1,12 +1,13 @@
 """Chooses the key that signs session tickets, so that a removed node cannot sign a ticket.
 
-Only one key is valid at a time. Tickets signed with an earlier cluster key are never accepted, because they could be
-renewed under the current key. All sessions therefore end when a node is removed or the cluster key is replaced.
+Only one key is valid at a time. Tickets signed with an earlier cluster key are never accepted, because
+they could be renewed under the current key. All sessions therefore end when a node is removed or the
+cluster key is replaced.
 
-A member that was offline during a removal still trusts the removed node, and may pass it the new cluster key. The
-signing key therefore also depends on a salt, the file SESSION_SALT, which is replaced with the certificate authority.
-The offline member receives the new salt only after it has excluded the removed node. Without a salt file, tickets are
-signed as in version 0.3.
+A member that was offline during a removal still trusts the removed node, and may pass it the new
+cluster key. The signing key therefore also depends on a salt, the file SESSION_SALT, which is replaced
+whenever the certificate authority is. The offline member receives the new salt only after it has
+excluded the removed node. Without a salt file, tickets are signed as in version 0.3.
 """
 
 from __future__ import annotations

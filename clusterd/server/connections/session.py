@@ -40,7 +40,10 @@ class Session:
             return False
 
     def before_change(self) -> None:
-        """Keep this connection authorized for a grace period. Called before an operation that ends all sessions."""
+        """Keep this connection authorized for a grace period.
+
+        Called before an operation that is marked `ends_sessions`, because it may end all sessions.
+        """
         self._extended = self._extended or self._users.extend(self._credential)
 
     def after_change(self) -> None:

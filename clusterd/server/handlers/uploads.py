@@ -19,7 +19,10 @@ WAITING_BYTES = 64 * MIB
 
 
 class Share(NamedTuple):
-    """The total size and the number of uploads that one node may run at once. A single upload may exceed the size."""
+    """The total size in bytes and the number of uploads that one node may run at once.
+
+    An upload may exceed this share only while it is the node's only one.
+    """
 
     size: int
     uploads: int

@@ -83,7 +83,7 @@ class Page:
     async def _explain(self, request: Request, error: ClientError, user: str) -> Response:
         """Return the response to a failed request.
 
-        user: the user's name, or "" if the user is not authenticated.
+        user: the user's name, or "" if the daemon has rejected the credential or could not be asked.
         """
         code, frame = HTTP_STATUS.get(error.code, 500), {"status": None, "user": "", "may_change": True}
         if not user and len(str(request.url)) > MAX_REPEATED:
