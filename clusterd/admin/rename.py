@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -45,7 +45,8 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
         node = find_node(client, wanted)
         old = node["name"]
         _check_no_files(client, old, new)
-        result = _change_name(client, node, new, dry_run, report)
+        with contextlib.nullcontext() if dry_run else _hint_after_ctrl_c(old, new):
+            result = _change_name(client, node, new, dry_run, report)
     elif interrupted := _find_interrupted(client, wanted, new, names):
         old = interrupted
         result = describe_unchanged(client, dry_run) | {"changed": [f"{old} was renamed to {new}"]}
@@ -57,12 +58,23 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
     if dry_run:
         recorder(f"{node_folder(old)} would be moved to {node_folder(new)}")
     else:
-        _move_files(client, old, new, recorder)
-        client.remove(RENAMING)
+        with _hint_after_ctrl_c(old, new):
+            _move_files(client, old, new, recorder)
+            client.remove(RENAMING)
         for certificate in certificate_renewal.renew_certificates(client):
             recorder(f"created {certificate}")
         report.note(f"\nTo rename the host as well, run this on it: hostnamectl set-hostname {new}")
     return {**result, "steps": recorder.steps}
+
+
+@contextlib.contextmanager
+def _hint_after_ctrl_c(old: str, new: str) -> Iterator[None]:
+    """On Ctrl-C, add a note on how to complete the rename. Until then, the node may have none of its guests."""
+    try:
+        yield
+    except KeyboardInterrupt as stop:
+        stop.add_note(f"to complete the rename and move the files, run `clusterctl node rename {old} {new}` again")
+        raise
 
 
 def _change_name(client: Client, node: Node, new: str, dry_run: bool, report: ChangeReport) -> Reconfigured:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -69,3 +70,11 @@ def test_refused_renaming_leaves_no_record(ctl: Ctl, node: ServedNode, monkeypat
     monkeypatch.setattr(node.backend, "configure", refused)
     assert ctl("rename", "--node", "n2", "db2").status == 2
     assert RENAMING not in node.backend.tree
+
+
+@pytest.mark.parametrize("step", ["apply_change", "_move_files"])
+def test_ctrl_c_says_how_to_complete_renaming(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
+    """The node may have its new name while its guests are still in the old directory."""
+    monkeypatch.setattr(f"clusterd.admin.rename.{step}", Mock(side_effect=KeyboardInterrupt))
+    run = ctl("node", "rename", "2", "db2")
+    assert run.status == 130 and "run `clusterctl node rename n2 db2` again" in run.err
