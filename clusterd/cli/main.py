@@ -15,7 +15,7 @@ from typing import NoReturn
 import click
 
 from clusterd.admin.errors import explain_errors
-from clusterd.cli.output import OutputLost, final_status, print_error, write
+from clusterd.cli.output import OutputLost, final_status, print_error, start_new_line, write
 from clusterd.cli.parse import UsageProblem, parse
 from clusterd.cli.process import run_and_exit
 from clusterd.cli.terminal import Terminal
@@ -42,6 +42,7 @@ def main(argv: list[str] | None = None) -> int:
         return final_status(_run(arguments), print_error)
     except KeyboardInterrupt as stop:
         notes = "".join(f" ({note})" for note in getattr(stop, "__notes__", ()))  # such as how to check a pending write
+        start_new_line()
         print_error(f"interrupted{notes}")
         return INTERRUPTED
     except OutputLost as lost:

@@ -86,6 +86,15 @@ def print_error(message: str, hint: str = "") -> None:
     write_stderr(printable(f"clusterctl: {message}" + (f" ({hint})" if hint else "")))
 
 
+def start_new_line() -> None:
+    """Move below a prompt, or erase the rest of a progress line, if stderr is a terminal."""
+    try:
+        if sys.stderr.isatty():
+            sys.stderr.write("\x1b[K\n")
+    except OSError:  # the terminal is gone
+        pass
+
+
 def write_stderr(text: str) -> None:
     """Write one or more lines to stderr, with control characters escaped."""
     try:

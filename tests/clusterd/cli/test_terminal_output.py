@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import sys
+from unittest.mock import Mock
 
 import pytest
 
+from clusterd.cli.main import main
 from clusterd.cli.output import write
 
 
@@ -24,3 +26,14 @@ def test_only_styles_and_progress_reach_a_terminal(text: str, shown: str, capsys
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     write(text)
     assert capsys.readouterr().out == shown
+
+
+@pytest.mark.parametrize(("is_terminal", "before"), [(True, "\x1b[K\n"), (False, "")])
+def test_ctrl_c_is_reported_on_a_new_line(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, is_terminal: bool, before: str
+) -> None:
+    """On a terminal, the cursor may be after a prompt, or at the start of a progress line."""
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    monkeypatch.setattr("clusterd.cli.main.parse", Mock(side_effect=KeyboardInterrupt))
+    assert main(["status"]) == 130
+    assert capsys.readouterr().err == f"{before}clusterctl: interrupted\n"
