@@ -70,7 +70,7 @@ def check_origin(backup: Backup, expected: str | None, by_passphrase: bool, clie
     else:
         doubt = (
             f"the backup is signed by {signer}, which is not this cluster's current key: "
-            "it is older than the removal of a node, from another cluster, or forged"
+            "it is older than the removal of a node or `updatecerts --new-authority`, from another cluster, or forged"
         )
     return Origin(signer, doubt)
 
