@@ -202,4 +202,6 @@ def argument(name: str, text: str, kind: Value | None = None, **settings: Any) -
     name:     the name of the function's parameter. The help shows it in capitals, unless `metavar` is given.
     settings: passed on to click.argument, for example `required=False` or `nargs=-1`.
     """
-    return click.argument(name, cls=Argument, text=text, type=kind, **{"required": True, **settings})
+    settings = {"cls": Argument, "text": text, "type": kind, "required": True, **settings}
+    # Commands share decorators, but one from click 8.1.3 (Debian 12) works only once.
+    return lambda function: click.argument(name, **settings)(function)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 import click
 
@@ -79,7 +80,11 @@ def page(shown: click.Command) -> str:
 
 
 def _all_commands() -> str:
-    rows = [(one.words, _summary(one)) for one in ROOT.walk()]
+    rows: list[tuple[str, str]] = []
+    for word in ROOT.all_members():
+        with suppress(ModuleNotFoundError):  # a host that only has the arbiter lacks the libraries of a node
+            if found := ROOT.find(word):
+                rows += [(one.words, _summary(one)) for one in (found.walk() if isinstance(found, Group) else [found])]
     options = parameters(Command(None).get_params(click.Context(ROOT)))
     return _join(_bold(SYNOPSIS), _table(rows), _table(options), _wrap(_EXIT_STATUS))
 

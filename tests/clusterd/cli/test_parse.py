@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
+import click
 import pytest
 
-from clusterd.cli.declare import Command, Group
+from clusterd.cli.declare import Command, Group, argument
 from clusterd.cli.help import page
 from clusterd.cli.main import main
 from clusterd.cli.parse import UsageProblem, parse
@@ -166,3 +168,27 @@ def test_similar_spelling_never_suggests_a_drastic_command(word: str):
         parse(word.split())
     suggested = str(problem.value).partition("did you mean ")[2]
     assert not suggested.startswith(("recover", "leave", "stop", "uninstall", "remove", "down", "release"))
+
+
+def test_help_all_on_the_arbiter_lists_the_commands_that_it_has(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`--help` refers to `help all`, also on a host without the libraries that a node's commands import."""
+    monkeypatch.setitem(sys.modules, "clusterd.cli.cluster.create", None)
+    assert main(["help", "all"]) == 0
+    shown = capsys.readouterr().out
+    assert "\n  qnetd status " in shown
+    assert "\n  create " not in shown
+
+
+def test_commands_can_share_an_argument_with_the_click_of_debian_12(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A decorator from `click.argument` of click 8.1.3 forgets its class after the first use."""
+    original = click.argument
+
+    def forgetful(name: str, **settings: Any) -> Any:
+        return lambda function: original(name, cls=settings.pop("cls", None), **settings)(function)
+
+    monkeypatch.setattr(click, "argument", forgetful)
+    shared = argument("node", "name of a node")
+    for function in (lambda: None, lambda: None):
+        assert [one.help for one in shared(function).__click_params__] == ["name of a node"]
