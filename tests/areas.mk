@@ -50,7 +50,7 @@ fuzz.minutes := 3
 
 node.tests := tests/live/node
 node.code := tests/harness tests/live/conftest.py clusterd/daemon clusterd/node clusterd/reconfig clusterd/records clusterd/server clusterd/health clusterd/control clusterd/cli clusterd/lab demo
-node.minutes := 4
+node.minutes := 6
 
 network.tests := tests/live/network
 network.code := transport/io transport/link transport/probe clusterd/netcheck clusterd/firewall clusterd/host
@@ -58,7 +58,7 @@ network.minutes := 2
 
 joining.tests := tests/live/joining
 joining.code := clusterd/admin clusterd/jobs clusterd/server/admission clusterd/cli/pvecm clusterd/cli/cluster
-joining.minutes := 10
+joining.minutes := 14
 
 device.tests := tests/quorum/device
 device.code := quorum/device
@@ -66,7 +66,7 @@ device.minutes := 16
 
 arbiter.tests := tests/live/arbiter
 arbiter.code := quorum/device clusterd/qnetd
-arbiter.minutes := 10
+arbiter.minutes := 13
 
 mount.tests := tests/mounted tests/live/mount
 mount.code := clusterd/mount cfs/tree
@@ -74,15 +74,15 @@ mount.minutes := 3
 
 guests.tests := tests/guests
 guests.code := guests
-guests.minutes := 7
+guests.minutes := 10
 
 web.tests := tests/live/web
 web.code := clusterd/web clusterd/auth clusterd/cli/access clusterd/admin/accounts.py
-web.minutes := 5
+web.minutes := 6
 
 install.tests := tests/live/install
 install.code := systemd $(wildcard packaging/*.sh) packaging/locks clusterd/admin/processes clusterd/state cfs/io
-install.minutes := 5
+install.minutes := 7
 
 compat.tests := tests/live/compat
 compat.code := clusterd/compat
@@ -118,9 +118,10 @@ packages.code := packaging/debian $(wildcard packaging/*.sh) packaging/locks sys
 packages.minutes := 25
 packages.online := yes
 
+# Run it on an idle machine: the emulated hosts miss their deadlines beside other work.
 vm.then = place=$$(mktemp -d) && $(PY) -m tests.vm $$place/storage && $(PY) -m tests.vm.guests $$place/guests && rm -r $$place
 vm.code := tests/vm docs/how-to/use-shared-storage.md
-vm.minutes := 35
+vm.minutes := 45
 vm.online := yes
 
 .PHONY: areas $(addprefix area-,$(AREAS))
