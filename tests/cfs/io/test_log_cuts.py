@@ -68,7 +68,8 @@ def create_store(root: Path, groups: list[int], size: int, clean: bool, zeros: b
         log += made
         ends.append(_end(root, log))
     if not clean:
-        shutil.copytree(root, root.with_name("killed"))
+        # The store's thread may be replacing the marker, and then renames this file during the copy.
+        shutil.copytree(root, root.with_name("killed"), ignore=shutil.ignore_patterns("MARKER.new"))
         disk.close()
         shutil.rmtree(root)
         root.with_name("killed").rename(root)
