@@ -28,10 +28,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from clusterd.admin.processes import process_tree
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error
-from clusterd.cli.shared import process_tree
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import SECONDS, one_of
 from clusterd.client import UsageError

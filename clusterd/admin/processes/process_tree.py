@@ -12,6 +12,7 @@ import os
 import signal
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from clusterd.host.process_stat import ProcessStat, read_stat
 
@@ -70,7 +71,8 @@ def running(command: int) -> list[int]:
 
     command: the id of a child of this process.
     """
-    processes = {int(name): one for name in os.listdir("/proc") if name.isdigit() and (one := _stat(name))}
+    names = (entry.name for entry in Path("/proc").iterdir())
+    processes = {int(name): one for name in names if name.isdigit() and (one := _stat(name))}
     children: dict[int, list[int]] = {}
     for number, one in processes.items():
         children.setdefault(one.parent, []).append(number)
@@ -92,7 +94,7 @@ def running(command: int) -> list[int]:
 
 def pending_signals(process: int) -> set[int]:
     """Return the pending signals that a process has blocked, from /proc/PID/status (see proc(5))."""
-    with open(f"/proc/{process}/status") as file:
+    with Path(f"/proc/{process}/status").open() as file:
         fields = dict(line.split(":", 1) for line in file)
     bits = int(fields["ShdPnd"], 16) | int(fields["SigPnd"], 16)  # of the process and of its first thread
     return {number for number in range(1, 65) if bits >> (number - 1) & 1}

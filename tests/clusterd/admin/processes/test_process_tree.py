@@ -1,11 +1,11 @@
-"""Tests of clusterd/cli/shared/process_tree.py with real processes."""
+"""Tests of clusterd/admin/processes/process_tree.py with real processes."""
 
 from __future__ import annotations
 
 import subprocess
 from pathlib import Path
 
-from clusterd.cli.shared import process_tree
+from clusterd.admin.processes import process_tree
 from tests.harness.waiting import wait_until
 
 
