@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.admin import locked_command
 from clusterd.cli.shared import lock
 from clusterd.client import Client
 from clusterd.host.process_stat import start_time
@@ -99,7 +100,7 @@ def test_command_that_ignores_sigterm_is_killed(
     ctl: Ctl, node: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     """A command that ignores SIGTERM receives SIGKILL after KILL_AFTER."""
-    monkeypatch.setattr(lock, "KILL_AFTER", 0.05)
+    monkeypatch.setattr(locked_command, "KILL_AFTER", 0.05)
     run = run_and_lose(ctl, node, tmp_path, "trap '' TERM; touch ready; while :; do sleep 0.01; done")
     assert run.status == 137
 
@@ -117,7 +118,7 @@ def test_started_processes_are_terminated(
 ):
     """Processes started by the command are terminated too. Otherwise, they would run at the same time as the next
     holder."""
-    monkeypatch.setattr(lock, "KILL_AFTER", 0.2)
+    monkeypatch.setattr(locked_command, "KILL_AFTER", 0.2)
     assert run_and_lose(ctl, node, tmp_path, script).status in (143, 137)
     assert start_time(int((tmp_path / "started").read_text())) is None
 
@@ -214,10 +215,10 @@ def test_lock_outlives_killed_clusterctl_until_command_ends(node: ServedNode):
 LATE = """
 import os, subprocess, sys, time
 from pathlib import Path
-from clusterd.cli.shared import lock
+from clusterd.admin import locked_command
 from clusterd.cli.main import main
 
-begin, watch = subprocess.Popen, lock._watch
+begin, watch = subprocess.Popen, locked_command._watch
 
 def late(*arguments, **options):
     if when == "before":
@@ -232,7 +233,7 @@ def watched(*arguments):
     Path("watched").touch()
     return watch(*arguments)
 
-subprocess.Popen, lock._watch = late, watched
+subprocess.Popen, locked_command._watch = late, watched
 when = sys.argv[1]
 sys.exit(main(sys.argv[2:]))
 """
