@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from clusterd.admin.labs import complete_lab
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import command_name, write
 from clusterd.cli.terminal import Terminal
@@ -92,12 +93,7 @@ def up(
             arbiter,
             services,
         )
-        if lab.arbiter:
-            from clusterd.admin.lab_arbiter import set_up_arbiter
-
-            set_up_arbiter(lab, deadline, progress)
-        elif not no_wait:
-            waiting.wait_until_complete(lab, deadline, progress)
+        complete_lab(lab, deadline, progress, wait=not no_wait)
     except ClientError as error:
         _print_log(ui, error)
         raise
