@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, TypedDict
 
 from clusterd.admin.backup import access
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
-from clusterd.jobs.comparing import compare
+from clusterd.jobs.comparing import compare, current_entries
 from clusterd.paths import CONFIGURATION, HELD_GUESTS, LEASES, LOCKS
 
 if TYPE_CHECKING:
@@ -38,6 +38,14 @@ class RestoredEntry(TypedDict):
     result: str
     revision: int | None
     message: str | None
+
+
+class RestoredQuarantine(TypedDict):
+    """The result of restoring entries of the quarantined item `id`."""
+
+    id: str
+    entries: list[RestoredEntry]
+    revived: list[access.Revived]
 
 
 @dataclass(slots=True)
@@ -145,6 +153,15 @@ class Restoration:
         if same:
             yield f"{same} of {len(self.rows)} {'was' if same == 1 else 'were'} already in the tree"
         yield from (f"revived: {access.describe(one)}" for one in self.revived)
+
+
+def restore_quarantined(
+    client: Client, ident: str, chosen: Sequence[DiscardedEntry], named: Sequence[str], *, overwrite: bool
+) -> tuple[RestoredQuarantine, Restoration]:
+    """Restore entries of the quarantined item `ident`. Return the result, and a Restoration with the details."""
+    done = Restoration(chosen, named, overwrite)
+    done.run(client, current_entries(client))
+    return {"id": ident, "entries": done.rows, "revived": done.revived}, done
 
 
 def find_revived(entries: Iterable[DiscardedEntry]) -> list[access.Revived]:

@@ -57,9 +57,8 @@ def discarded(
     directory restores its contents and never removes files. Exits 6 if the tree
     contains a different version of a file, which is then kept.
     """
-    from clusterd.admin.files.restoring import Restoration
+    from clusterd.admin.files.restoring import restore_quarantined
     from clusterd.jobs import quarantine
-    from clusterd.jobs.comparing import current_entries
 
     paths, restore = [path.strip("/") for path in given], restore or everything
     if ident is None and (restore or to or overwrite):
@@ -83,9 +82,7 @@ def discarded(
         if trouble:
             print_error(f"some files cannot be read: {trouble}")
         if restore:
-            done = Restoration(chosen, paths, overwrite)
-            done.run(client, current_entries(client))
-            result = {"id": folder.name, "entries": done.rows, "revived": done.revived}
+            result, done = restore_quarantined(client, folder.name, chosen, paths, overwrite=overwrite)
             ui.print_answer(result, lambda: "\n".join(map(printable, done.lines())))
             return done.status
         if to:
