@@ -30,7 +30,7 @@ def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeRep
     report.warn(same)
     edit = partial(amend.set_totem, key="cluster_name", text=new)
     result = apply_change(client, edit, dry_run, report, f"the cluster was renamed to {new}")
-    return {**result, "warnings": [same] if same else []}
+    return {**result, "warnings": [*filter(None, [same]), *result.get("warnings", ())]}
 
 
 def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:

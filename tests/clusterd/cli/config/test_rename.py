@@ -78,3 +78,14 @@ def test_ctrl_c_says_how_to_complete_renaming(ctl: Ctl, monkeypatch: pytest.Monk
     monkeypatch.setattr(f"clusterd.admin.rename.{step}", Mock(side_effect=KeyboardInterrupt))
     run = ctl("node", "rename", "2", "db2")
     assert run.status == 130 and "run `clusterctl node rename n2 db2` again" in run.err
+
+
+def test_a_new_cluster_name_keeps_the_warnings_of_the_nodes(
+    ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def warn(*_: object) -> Any:
+        return {"config_version": 2, "changed": ["totem.cluster_name"], "needs_restart": [], "warnings": ["unwise"]}
+
+    monkeypatch.setattr(node.backend, "configure", warn)
+    monkeypatch.setattr("clusterd.admin.discovery.warn_of_same_name", lambda *_: "taken")
+    assert ctl("rename", "--cluster", "other", "--json").json["warnings"] == ["taken", "unwise"]
