@@ -123,9 +123,10 @@ class _Reader:
         return tuple(found)
 
 
-def parse_machine(vmid: int, text: str) -> Machine:
+def parse_machine(vmid: int, text: str, *, is_new: bool = False) -> Machine:
     """Return the hardware that a guest's configuration file describes.
 
+    is_new: True if the file does not exist yet, so that an error must not refer to it.
     Raises ConfigRefused if any keys are invalid or unsupported. The message lists them.
     """
     reader = _Reader(text)
@@ -171,7 +172,10 @@ def parse_machine(vmid: int, text: str) -> Machine:
     )
     unknown = [key for key in reader.left if not _NOTES.fullmatch(key) and not _TUNING.fullmatch(key)]
     if problems := [*reader.problems, *(f"{key[:40]}: this key is not supported" for key in unknown)]:
-        raise ConfigRefused(f"{vmid}.conf: {'; '.join(problems[:10])}", "change or remove these lines")
+        listed = "; ".join(problems[:10])
+        if is_new:
+            raise ConfigRefused(f"cannot create guest {vmid}: {listed}", "see `clusterctl guest create --help`")
+        raise ConfigRefused(f"{vmid}.conf: {listed}", "change or remove these lines")
     return machine
 
 

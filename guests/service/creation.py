@@ -75,7 +75,7 @@ async def _create(host: Host, activity: Activity, order: Order, is_next: bool) -
     me = (await tree.require_node(cluster))["name"]
     volumes = {storages.new_volume(name, vmid, index): size for index, (name, size) in enumerate(order.disks)}
     text = _describe(order, volumes, read_mac_prefix((await tree.read_file(cluster, DATACENTER)).text))
-    storages.volumes(parse_machine(vmid, text).disks)
+    storages.volumes(parse_machine(vmid, text, is_new=True).disks)
     path = guest_path(me, vmid)
     while True:
         await tree.catch_up(cluster)
