@@ -9,6 +9,7 @@ To add a problem, call `error` or `warning` with a new `code="..."`, and add its
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable, Mapping
 from itertools import combinations
 from types import MappingProxyType
@@ -39,6 +40,7 @@ _MAX_LINKS, _MAX_PROBLEMS = 100, 20  # a report must fit into one status value
 _MAX_TEXT, _MAX_REASON = 200, 150
 _MAX_SETTINGS = 10
 _MAX_ONSETS, _MAX_KIND = 40, 40
+_RENAMING = re.compile(r"(?P<old>\w[\w.-]{0,254})\n(?P<new>\S+)\n", re.ASCII)
 _ORDER = ("quorum", "duplicates", "disk space", "links", "in force", "configuration", "certificates", "versions")
 _CODES_OF_CHECKS = {
     "certificates": "certificate_renewal_failed",
@@ -50,7 +52,7 @@ _CODES_OF_CHECKS = {
 """The codes for the reports of version 0.3, which has only one problem for each of these checks."""
 _FIXED_BY_CHANGES = (
     *("arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "token_too_short"),
-    *("own_certificate_expired", "own_certificate_expires", "own_certificate_unusable"),
+    *("own_certificate_expired", "own_certificate_expires", "own_certificate_unusable", "rename_unfinished"),
 )
 
 CHECK_TITLES = {"in force": "active config", "set aside": "quarantine"}
@@ -505,6 +507,21 @@ def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
     """
     text = f"another program tried to add {newcomer}, which only clusterctl can do"
     return warning("programs", node, text, f"on {newcomer}: clusterctl join {address}", code="foreign_join")
+
+
+def rename_problem(record: bytes, names: Mapping[int, str]) -> Problem | None:
+    """Return a warning if a node has its new name, but `node rename` has not moved its files yet.
+
+    record: the old and the new name, from the file RENAMING (clusterd/paths.py).
+    names:  the configured nodes' names, by id.
+    """
+    found = _RENAMING.fullmatch(record.decode(errors="replace"))
+    ids = {name: node for node, name in names.items()}
+    if found is None or found["old"] in ids or found["new"] not in ids:
+        return None
+    text = f"the files and guests of {found['new']} are still under its former name {found['old']}"
+    fix = f"clusterctl node rename {found['old']} {found['new']}"
+    return warning("configuration", ids[found["new"]], text, fix, code="rename_unfinished")
 
 
 def firewall_problem(node: int, name: str, reason: str) -> Problem:

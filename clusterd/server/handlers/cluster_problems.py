@@ -11,6 +11,7 @@ from clusterd.health import clock_report, device_summary, problems
 from clusterd.health.may_fail import tolerance_problem
 from clusterd.health.problems import FailedLink, NodeReport
 from clusterd.node.node import Node
+from clusterd.paths import RENAMING
 from clusterd.server.handlers.device import device_status
 from clusterd.server.handlers.onsets import Onsets
 from transport.core import Log
@@ -156,6 +157,9 @@ class ClusterProblems:
         if short := problems.fencing_problem(reports, config.transport.totem.token, config.name_of):
             found.append(short)
         found += self._from_clocks
+        if (record := node.replica.state.get(RENAMING)) is not None and isinstance(record.data, bytes):
+            names = {ident: config.name_of(ident) for ident in config.votes}
+            found += filter(None, [problems.rename_problem(record.data, names)])
         found += problems.level_problems(node.replica.levels, node.replica.state.limits.level, config.name_of)
         found += [
             problems.warning("configuration", None, line, "clusterctl fs edit corosync.conf", code="config_warning")
