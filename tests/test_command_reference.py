@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
 
 from clusterd.cli.declare import GLOBAL_OPTIONS, HELP, VERSION, Command, Group
@@ -14,6 +15,8 @@ HEAD = """# Commands
 
 This page is generated from the commands of `clusterctl`. Each prints the same text with `--help`. Options may appear
 anywhere; `--` ends them. These apply to all commands:"""
+SHARED = "These mean the same in every command that has them, unless it explains them itself:"
+SHARED_FROM = 4  # commands
 
 
 def bullets(rows: list[tuple[str, str]]) -> str:
@@ -24,18 +27,33 @@ def prose(paragraph: str) -> str:
     return f"```text\n{paragraph}\n```" if "  " in paragraph else paragraph
 
 
-def section(command: Command, level: str) -> list[str]:
+def rows_of(command: Command) -> list[tuple[str, str]]:
+    """Return the visible parameters of a command, or of all commands below a group."""
+    if isinstance(command, Group):
+        return [row for child in command.children() for row in rows_of(child)]
+    return parameters(one for one in command.params if not getattr(one, "hidden", False))
+
+
+def shared_rows() -> list[tuple[str, str]]:
+    """Return the parameters that many commands describe alike, each name with its most frequent description."""
+    frequent = [row for row, count in Counter(rows_of(ROOT)).most_common() if count >= SHARED_FROM]
+    return sorted(dict(reversed(frequent)).items())
+
+
+def section(command: Command, level: str, shared: list[tuple[str, str]]) -> list[str]:
     blocks = [f"{level} {command.words}"]
     if isinstance(command, Group):
-        return [*blocks, command.paragraphs[0], *(one for child in command.children() for one in section(child, "###"))]
-    shown = parameters(one for one in command.params if not getattr(one, "hidden", False))
+        below = [block for child in command.children() for block in section(child, "###", shared)]
+        return [*blocks, command.paragraphs[0], *below]
+    shown = [row for row in rows_of(command) if row not in shared]
     return [*blocks, f"`{usage(command)}`", *map(prose, command.paragraphs), bullets(shown)]
 
 
 def generate() -> str:
     renamed = [(old, f"`{new}`") for old, new in ROOT.aliases.items() if ":" not in new]
-    blocks = [HEAD, bullets(parameters((*GLOBAL_OPTIONS, HELP, VERSION)))]
-    blocks += [block for child in ROOT.children() for block in section(child, "##")]
+    shared = shared_rows()
+    blocks = [HEAD, bullets(parameters((*GLOBAL_OPTIONS, HELP, VERSION))), SHARED, bullets(shared)]
+    blocks += [block for child in ROOT.children() for block in section(child, "##", shared)]
     blocks += ["## Exit status", bullets(list(EXIT_STATUSES))]
     blocks += ["## Words of version 0.3", "All of them still work. These are now called differently:", bullets(renamed)]
     return "\n\n".join(filter(None, blocks)) + "\n"
