@@ -15,7 +15,7 @@ PYTEST := $(PY) -m pytest
 BY_FILE := --numprocesses 2 --dist loadfile --no-loadscope-reorder
 BY_TEST := --numprocesses 2 --dist worksteal
 CHILD := setpriv --pdeathsig TERM
-ISOLATED := $(CHILD) env PIP_NO_INDEX=1 PIP_FIND_LINKS=build/wheels tests/harness/isolate.sh
+ISOLATED := $(CHILD) env PIP_NO_INDEX=1 PIP_FIND_LINKS="$(CURDIR)/build/wheels" tests/harness/isolate.sh
 FULL_SEED := $(or $(SEED),$(shell od -An -N4 -tx4 /dev/urandom | tr -d ' '))
 export PATH := $(PATH):/usr/sbin:/sbin
 # Ends a recipe that root may run in a user's checkout: what root has created there goes to that user.
@@ -26,11 +26,12 @@ MAKEFLAGS += --no-print-directory
 # Without bytecode, every process of the tests would compile the sources again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo install install-qnetd uninstall uninstall-qnetd docs check test test-deps test-system test-full \
+.PHONY: help demo assets install install-qnetd uninstall uninstall-qnetd docs check test test-deps test-system test-full \
 	system-tier coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture audit lock clean linux venv venv-dev venv-docs venv-fuzz
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
+	@echo "make assets       fetch noVNC and xterm.js with npm, for screens and terminals in the browser"
 	@echo "make install      install commands, services, users and manual pages, as root (PREFIX=/usr/local DESTDIR= WHEEL= COMPAT=)"
 	@echo "make uninstall    remove them; configuration and data stay"
 	@echo "make install-qnetd  install only the arbiter, on a host outside the cluster; make uninstall-qnetd removes it"
@@ -74,6 +75,9 @@ venv-fuzz: linux
 demo: venv
 	@$(PY) -m demo $(if $(KEEP),--keep)
 
+assets:
+	@packaging/assets.sh
+
 install:
 	@PREFIX="$(PREFIX)" DESTDIR="$(DESTDIR)" WHEEL="$(WHEEL)" COMPAT="$(COMPAT)" packaging/install.sh
 
@@ -109,7 +113,7 @@ test-system: linux
 	@packaging/test-deps.sh --check
 	@$(CHILD) $(MAKE) system-tier; $(GIVE_BACK)
 
-system-tier: build/wheels/stamp
+system-tier: assets build/wheels/stamp build/linux/guest.qcow2
 	@$(ISOLATED) $(PYTEST) $(BY_FILE) --no-skips -m system
 
 test-full: linux
@@ -126,6 +130,9 @@ build/wheels/stamp: packaging/locks/base.lock | venv-dev
 	@$(PY) -m pip download --quiet --quiet --no-cache-dir --require-hashes --only-binary :all: --dest $(@D) -r $< \
 		--python-version "$$(/usr/bin/python3 -c 'import platform; print(platform.python_version())')"
 	@touch $@
+
+build/linux/guest.qcow2: $(wildcard tests/guests/linux/*.*)
+	@tests/guests/linux/build.sh $(@D)
 
 # These tests list the modules of a process, to which coverage.py adds its own.
 NOT_ABOUT_IMPORTS := not imported_modules and not imports_no_daemon_code and not large_packages_are_not_loaded
@@ -157,7 +164,7 @@ bench:
 	@.venv-bench/bin/python -m bench $(SUITES) $(if $(INTERPRETED),,--compiled) $(if $(FULL),--full) \
 		$(if $(BUDGET),--budget) $(if $(AWAKE),--awake) $(if $(COMPARE),--compare $(COMPARE))
 
-wheel: venv-dev
+wheel: venv-dev assets
 	@$(PY) -m compile.wheel
 
 deb:

@@ -19,6 +19,7 @@ SUITES = {
     "links": "bench.suites.links",
     "failover": "bench.suites.failover",
     "arbiter": "bench.suites.arbiter",
+    "distance": "bench.suites.distance",
     "idle": "bench.suites.idle",
     "jitter": "bench.suites.jitter",
     "scale": "bench.suites.scale",

@@ -1,7 +1,7 @@
 """Starts the daemons of one suite, monitors them, and always removes them at the end.
 
 Files are laid out like those of `clusterctl lab`; a place provides the addresses. The daemons are child processes of
-the benchmark and end with the thread that started them, so start them from the main thread.
+the benchmark and end with the thread that started them, so that thread must outlive them.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class _PlacedLab(Lab):
 
     def __init__(self, directory: str, place: Place, settings: list[str]) -> None:
         shape = {"base": 0, "nodes": len(place.ids), "links": place.links, "votes": [1] * len(place.ids)}
-        super().__init__("bench", directory, {**shape, "set": settings})
+        super().__init__("bench", directory, {**shape, "set": settings, "sites": place.sites})
         self._place = place
 
     def addresses(self, ident: int) -> list[str]:

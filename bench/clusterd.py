@@ -84,12 +84,8 @@ class Clusterd:
         answers = self.cluster.request_all("flood", 60.0 + seconds, size=size, window=window, at=start, marks=marks)
         return {node: _flood(told) for node, told in answers.items()}
 
-    @contextlib.contextmanager
-    def watching(self) -> Iterator[Verdicts]:
-        verdicts = Verdicts()
-        with clients(lambda: _watch_all(self.cluster, verdicts)):
-            verdicts.first(self.ids, lambda _: True, since=0, timeout=10.0)
-            yield verdicts
+    def watching(self) -> contextlib.AbstractContextManager[Verdicts]:
+        return _watching(self.cluster)
 
     def processes(self, node: int) -> list[int]:
         return [self.cluster.pid(node)]
@@ -177,6 +173,14 @@ async def _ended() -> None:
     await asyncio.gather(*others, return_exceptions=True)
 
 
+@contextlib.contextmanager
+def _watching(cluster: Cluster) -> Iterator[Verdicts]:
+    verdicts = Verdicts()
+    with clients(lambda: _watch_all(cluster, verdicts)):
+        verdicts.first(cluster.ids, lambda _: True, since=0, timeout=10.0)
+        yield verdicts
+
+
 async def _watch_all(cluster: Cluster, verdicts: Verdicts) -> None:
     async def watch(node: int) -> None:
         while True:
@@ -217,9 +221,20 @@ class ClusterdStore:
     def __exit__(self, *_: object) -> None:
         self.cluster.__exit__(None, None, None)
 
-    def write(self, clients: int, nodes: list[int], size: int, seconds: float) -> array[int]:
+    def write(
+        self, clients: int, nodes: list[int], size: int, seconds: float, pauses: Iterator[float] | None = None
+    ) -> array[int]:
         paths = [self.cluster.lab.socket(node) for node in nodes]
-        return writers.write(self.name, paths, clients, seconds, lambda path, here: _Puts(path, here, size))
+        return writers.write(self.name, paths, clients, seconds, lambda path, here: _Puts(path, here, size), pauses)
+
+    def watching(self) -> contextlib.AbstractContextManager[Verdicts]:
+        """Watch the verdicts of all nodes; see bench.subjects.Ring."""
+        return _watching(self.cluster)
+
+    def token_timeout(self) -> float:
+        """Return the token timeout that the first node uses, in ms."""
+        with self.cluster.client(1) as client:
+            return client.status()["ring"]["token_s"] * 1000
 
     def same_everywhere(self) -> None:
         """Wait until all nodes have the same tree. Raises Trouble."""

@@ -45,6 +45,8 @@ class Place(ABC):
     """A description for the results."""
     wired: bool
     """True if each node has its own network."""
+    sites = ""
+    """A letter for each node's site, or "" if all are in one room."""
 
     def __init__(self, ids: Iterable[int], links: int) -> None:
         self.ids = list(ids)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
-from bench import budgets, compare, contest, facts, floors, results, subjects, tables
+from bench import budgets, compare, contest, distant, facts, floors, results, subjects, tables
 from bench import place as places
 from bench.arguments import PEERS, SUITES, WIRED, Options
 from bench.awake import processors_awake
@@ -99,6 +99,8 @@ def _left_out(options: Options) -> dict[str, str]:
         left_out |= {name: f"needs a network for each node: {reason}" for name in WIRED if name in options.suites}
     if "mount" in options.suites and (reason := mounts.missing()):
         left_out["mount"] = f"mounting is not possible here: {reason}"
+    if "distance" in options.suites and (reason := distant.missing()):
+        left_out["distance"] = f"needs a network for each site: {reason}"
     if "libcpg" in options.suites and (reason := subjects.why_missing("corosync")):
         left_out["libcpg"] = f"its programs need corosync's libraries: {reason}"
     for name, reason in left_out.items():

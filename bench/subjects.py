@@ -11,7 +11,7 @@ import importlib
 import threading
 import time
 from array import array
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
@@ -181,10 +181,14 @@ class Store(Protocol):
 
     def __exit__(self, *_: object) -> None: ...
 
-    def write(self, clients: int, nodes: list[int], size: int, seconds: float) -> array[int]:
+    def write(
+        self, clients: int, nodes: list[int], size: int, seconds: float, pauses: Iterator[float] | None = None
+    ) -> array[int]:
         """Write with many clients, spread over `nodes`, each with one pending write, after half a second of warm-up.
 
         Return the duration, in nanoseconds, of each write that completed within `seconds`.
+
+        pauses: the seconds for which a client waits after each write.
         """
 
 

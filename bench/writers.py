@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from array import array
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Protocol, cast
 
@@ -40,7 +40,12 @@ class Calls(Protocol):
 
 
 def write(
-    name: str, sockets_of: list[str], clients: int, seconds: float, calls: Callable[[str, range], Calls]
+    name: str,
+    sockets_of: list[str],
+    clients: int,
+    seconds: float,
+    calls: Callable[[str, range], Calls],
+    pauses: Iterator[float] | None = None,
 ) -> array[int]:
     """Run the clients, spread over the stores behind `sockets_of` (see bench.subjects.Store.write).
 
@@ -51,10 +56,12 @@ def write(
         here = range(turn, clients, len(sockets_of))
         shared += [(path, here[first : first + SHARE]) for first in range(0, len(here), SHARE)]
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        return runner.run(_write(name, [(path, here, calls(path, here)) for path, here in shared], seconds))
+        return runner.run(_write(name, [(path, here, calls(path, here)) for path, here in shared], seconds, pauses))
 
 
-async def _write(name: str, connections: Iterable[tuple[str, range, Calls]], seconds: float) -> array[int]:
+async def _write(
+    name: str, connections: Iterable[tuple[str, range, Calls]], seconds: float, pauses: Iterator[float] | None
+) -> array[int]:
     # Not the loop's clock, because uvloop's has a resolution of one millisecond.
     begin = time.monotonic_ns() + int(_WARM_UP * 1e9)
     end = begin + int(seconds * 1e9)
@@ -64,7 +71,7 @@ async def _write(name: str, connections: Iterable[tuple[str, range, Calls]], sec
     try:
         async with asyncio.timeout(seconds + _PATIENCE):
             for path, clients, calls in connections:
-                make = partial(_Clients, name, clients, calls, begin, end, took)
+                make = partial(_Clients, name, clients, calls, begin, end, took, pauses)
                 sock = sockets.connect(path, timeout=None)
                 made.append((await loop.create_unix_connection(make, sock=sock))[1])
             await asyncio.gather(*(clients.done for clients in made))
@@ -79,13 +86,24 @@ class _Clients(asyncio.Protocol):
     took: receives the nanoseconds of writes that completed after `begin`.
     """
 
-    def __init__(self, name: str, clients: range, calls: Calls, begin: int, end: int, took: array[int]) -> None:
+    def __init__(
+        self,
+        name: str,
+        clients: range,
+        calls: Calls,
+        begin: int,
+        end: int,
+        took: array[int],
+        pauses: Iterator[float] | None,
+    ) -> None:
         self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._name = name
         self._clients = clients
         self._calls = calls
         self._under_way: dict[int, tuple[int, int]] = {}  # number -> client and start time
         self._begin, self._end, self._took = begin, end, took
+        self._pauses = pauses
+        self._resting = 0  # clients that are in a pause
         self._transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -101,17 +119,25 @@ class _Clients(asyncio.Protocol):
                 client, started = self._under_way.pop(number)
                 if self._begin <= now < self._end:
                     self._took.append(now - started)
-                if now < self._end:
+                if now < self._end and self._pauses is not None:
+                    self._resting += 1
+                    asyncio.get_running_loop().call_later(next(self._pauses), self._wake, client)
+                elif now < self._end:
                     self._put(client)
             self._flush()
         except Refused as error:
             self._finish(Trouble(f"{self._name}: {error}"))
-        if not self._under_way:
+        if not self._under_way and not self._resting:
             self._finish(None)
 
     def connection_lost(self, error: BaseException | None) -> None:
         interrupted = isinstance(error, KeyboardInterrupt)  # uvloop passes it here if `data_received` was running
         self._finish(error if interrupted else Trouble(f"{self._name} closed a connection"))
+
+    def _wake(self, client: int) -> None:
+        self._resting -= 1
+        self._put(client)
+        self._flush()
 
     def _put(self, client: int) -> None:
         self._under_way[self._calls.put(client)] = client, time.monotonic_ns()

@@ -13,6 +13,11 @@ from transport.ids import NodeId
 from transport.service import Multicast
 
 COMMIT_DEADLINE = 5.0
+REOPEN_LIMIT = 4.0
+"""Maximum seconds after a membership change for which requests wait for a store that is about to reopen."""
+DEADLINE_TOKENS, LONGEST_DEADLINE = 3.0, 30.0
+"""A slow ring extends both limits by the same time, so that the deadline is three token timeouts, but at most 30 s.
+That covers two rings in a row, which form when a member restarts."""
 MAX_PENDING = 4096
 MAX_PENDING_BYTES = 16 << 20
 
@@ -23,7 +28,7 @@ class StoreSettings:
 
     durable:                        True if a write must be on disk before it is acknowledged; False for
                                     `durability: memory`.
-    deadline:                       seconds after which the outcome of a pending proposal is reported as unknown.
+    deadline:                       minimum seconds until the outcome of a pending proposal is reported as unknown.
     max_pending, max_pending_bytes: limits on this node's pending proposals. Further proposals raise QueueFull.
     retain_bytes, retain_records:   limits on the applied log records that are kept in memory for absent members.
     outcomes:                       how many recent log records have their outcomes kept. This must be the same on all

@@ -23,6 +23,8 @@ from collections.abc import Sequence
 
 from cfs.errors import DiskFailed
 from cfs.events import (
+    DEADLINE_TOKENS,
+    LONGEST_DEADLINE,
     Claim,
     Event,
     Outcome,
@@ -97,6 +99,7 @@ class Replica(ReplicaView):
         self._loaded_changes = [event for event in self._events if isinstance(event, TreeChanged)]
         self._events.clear()  # the other events from loading the store are not needed
         self._leaving = self._held = False
+        self._ended = ""
         self._recovery = ManualRecovery(me, self._store, self._device, settings.standalone, log)
         self._wanted_level = 1
         self._context = ReplicaContext(
@@ -233,6 +236,11 @@ class Replica(ReplicaView):
             self._session.report_again()
         self._update()
 
+    def set_token_timeout(self, seconds: float, now: float) -> None:
+        """Adapt the time for which requests wait to the ring's token timeout (docs/reference/guarantees.md, S3)."""
+        self._on_input(now)
+        self._pending.set_deadline(max(self.settings.deadline, min(DEADLINE_TOKENS * seconds, LONGEST_DEADLINE)), now)
+
     def set_device(self, configured: bool, now: float) -> None:
         """Set whether a quorum device with an arbiter host is configured.
 
@@ -298,7 +306,7 @@ class Replica(ReplicaView):
         self._update()
 
     def propose(self, operation: Operation, now: float, for_others: bool = False) -> None:
-        """Propose an operation. An Outcome event follows within `settings.deadline` seconds.
+        """Propose an operation. An Outcome event follows within `deadline` seconds.
 
         Raises NoQuorum, DiskFailed, QueueFull, TooLarge or Refused; all of these mean that the operation will never
         take effect. Raises Expired if this attempt has no effect, but the outcome of earlier attempts is unknown.
@@ -413,7 +421,7 @@ class Replica(ReplicaView):
         if reason:
             self._events.append(ReadFailed(token, reason))
             return
-        self._pending.reads.add(token, now)
+        self._pending.add_read(token, now)
         self._update()
 
     def prepare_leave(self, now: float) -> None:
@@ -425,6 +433,12 @@ class Replica(ReplicaView):
     def hold_writes(self, held: bool) -> None:
         """Refuse new writes while `held` is True, because this node may soon be removed. Pending writes continue."""
         self._held, self._due_known, self._idle, self.steady = held, False, False, False
+
+    def end_writes(self, reason: str, now: float) -> None:
+        """Refuse new writes and linearizable reads for good, with `reason`. Pending requests continue."""
+        self._on_input(now)
+        self._ended = reason
+        self._update()
 
     def on_left(self, now: float) -> None:
         """Fail all pending requests, because this node is leaving the ring."""

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-NODES_FOLDER, PRIVATE_FOLDER, HA_FOLDER = "nodes", "priv", "ha"
+NODES_FOLDER, PRIVATE_FOLDER, HA_FOLDER, FIREWALL_FOLDER = "nodes", "priv", "ha", "firewall"
 CONFIGURATION = "corosync.conf"
 DATACENTER, STORAGES, REPLICATION_JOBS = "datacenter.cfg", "storage.cfg", "replication.cfg"
 BACKUP_JOBS, PROXMOX_USERS, RESERVED_IDS = "jobs.cfg", "user.cfg", "reserved-ids"
-PROTECTED_GUESTS, HELD_GUESTS = "ha/guests", "ha/held"
+PROTECTED_GUESTS, HELD_GUESTS, AWAY_GUESTS = "ha/guests", "ha/held", "ha/away"
+PLACEMENT_RULES, BACKUP_PLANS = "ha/placement", "ha/backups"
+MAINTENANCE_WINDOW, STORAGE_SECRETS = "ha/maintenance", "priv/storage"
 LOCKS, LEASES = "priv/lock", "priv/lease"
 """The store enforces rules for these two directories (cfs/tree/locks.py, cfs/tree/leases.py)."""
 
@@ -52,6 +54,34 @@ def node_config_path(node: str) -> str:
     return f"{node_folder(node)}/config"
 
 
+def maintenance_path(node: str) -> str:
+    """Return the path of the file that exists while a node is in maintenance, and keeps guests away from it."""
+    return f"{node_folder(node)}/maintenance"
+
+
+def sleep_path(node: str) -> str:
+    """Return the path of the file that keeps guests away from a node from the start of `node sleep` until it is awake.
+
+    The file contains the id of the boot in which the node was put to sleep.
+    """
+    return f"{node_folder(node)}/sleep"
+
+
+def moving_lease(node: int) -> str:
+    """Return the name of the lease that a command holds while it moves a node's guests away or back."""
+    return f"clusterd-maintenance-{node}"
+
+
+def closing_paths(node: str) -> tuple[str, ...]:
+    """Return the files that must be absent in every transaction that gives a node a guest."""
+    return maintenance_path(node), sleep_path(node)
+
+
+def is_planned_work(path: str) -> bool:
+    """Return True for the files that record maintenance or sleep. They are valid only at the time of that work."""
+    return path in (MAINTENANCE_WINDOW, *closing_paths(node_of(path))) or path.startswith(f"{AWAY_GUESTS}/")
+
+
 def host_keys_path(node: str) -> str:
     return f"{node_folder(node)}/ssh_known_hosts"
 
@@ -76,3 +106,21 @@ def own_key_path(node: str) -> str:
 def hold_path(vmid: int | str) -> str:
     """Return the path of the file that keeps a restored guest from starting (config/held_guests.py)."""
     return f"{HELD_GUESTS}/{vmid}"
+
+
+def rule_path(vmid: int) -> str:
+    return f"{PLACEMENT_RULES}/{vmid}"
+
+
+def backup_plan_path(vmid: int) -> str:
+    return f"{BACKUP_PLANS}/{vmid}"
+
+
+def away_path(vmid: int) -> str:
+    """Return the path of the file that says where a guest belongs after maintenance (guests/cluster/homes.py)."""
+    return f"{AWAY_GUESTS}/{vmid}"
+
+
+def firewall_path(vmid: int) -> str:
+    """Return the path of a guest's rules for Proxmox VE's firewall."""
+    return f"{FIREWALL_FOLDER}/{vmid}.fw"

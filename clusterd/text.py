@@ -130,12 +130,30 @@ def format_since(then: float | None) -> str:
     return f" (since {format_moment(then)})" if then else ""
 
 
+def is_asleep(node: Node) -> bool:
+    """Return True if a node is off on purpose, and the cluster does not count on its vote."""
+    return node.get("mode") == "sleeping" and not (node["online"] or node["votes"] or node["local"])
+
+
+def is_missing(node: Node) -> bool:
+    """Return True if a node is offline although it should be a member."""
+    return not node["online"] and not is_asleep(node)
+
+
+def suggest_waking(nodes: Iterable[Node]) -> str:
+    """Return a phrase with the commands that wake the sleeping ones of these nodes, or "" if none sleeps."""
+    commands = [f"`clusterctl node wake {node['name']}`" for node in nodes if is_asleep(node)]
+    return f"first run {join_names(commands)}" if commands else ""
+
+
 def describe_presence(node: Node) -> str:
-    """Return `online` or `offline` for a node. Add the reason if the node has left the ring because of its disk."""
-    if node["online"]:
-        return "online"
-    why = node.get("gives_way")
-    return "offline" if why is None else f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"
+    """Return `online`, `offline` or `sleeping` for a node, with its mode or the trouble with its disk."""
+    if why := None if node["online"] else node.get("gives_way"):
+        return f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"
+    if is_asleep(node):
+        return "sleeping"
+    mode = {"maintenance": ", maintenance", "sleeping": ", sleep mode"}.get(node.get("mode", ""), "")
+    return ("online" if node["online"] else "answers too slowly" if node.get("too_slow") else "offline") + mode
 
 
 def printable(text: str) -> str:

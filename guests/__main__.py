@@ -16,7 +16,10 @@ from guests.qemu.paths import HostPaths
 
 @click.command("clusterd-guests", context_settings=HELP_OPTIONS)
 @click.argument(
-    "role", type=click.Choice(["service", "guard", "qemu", "power-off"]), default="service", metavar="[ROLE]"
+    "role",
+    type=click.Choice(["service", "guard", "new-guard", "qemu", "power-off", "thaw"]),
+    default="service",
+    metavar="[ROLE]",
 )
 @click.option(
     "--name", default="", metavar="NAME", help="for the role power-off: the instance of clusterd-guest@.service"
@@ -40,11 +43,15 @@ def command(role: str, name: str, socket_path: str, lab: Path | None, log_level:
             starter.become_qemu()
         starter.power_off(paths, name)
         return 0
+    if role == "thaw":
+        from guests.qemu import quiescing
+
+        return int(not all([quiescing.release(folder) for folder in paths.run.glob("*/")]))  # noqa: C419  try each
     log = configure_logging(log_level)
-    if role == "guard":
+    if role in ("guard", "new-guard"):
         from guests.fencing.guard import run_guard
 
-        run_guard(socket_path, paths, log)
+        run_guard(socket_path, paths, log, replaces=int(os.environ["MAINPID"]) if role == "new-guard" else 0)
     from guests.service.main import run_service
 
     os._exit(run_service(socket_path, paths, log))  # a thread may be waiting for a storage that hangs

@@ -40,6 +40,8 @@ if [ "${1:-}" = --image ]; then # for the tests
     exit
 fi
 
+packaging/assets.sh
+
 build() { # build RELEASE
     base=$(image "$1" build "$TOOLS")
     work=$(mktemp -d "$cache/build-XXXXXX")

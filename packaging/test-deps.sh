@@ -16,9 +16,11 @@ TOOLS="
     mmdebstrap:mmdebstrap apt-ftparchive:apt-utils gpg:gpg gpg-agent:gpg-agent groff:groff-base
     vim:vim nano:nano tmux:tmux rsync:rsync sqlite3:sqlite3 perl:perl
     promtool:prometheus chromium:chromium qemu-system-x86_64:qemu-system-x86 qemu-img:qemu-utils
+    /usr/share/OVMF:ovmf swtpm:swtpm genisoimage:genisoimage mcopy:mtools syslinux:syslinux cpio:cpio sfdisk:fdisk
     sshd:openssh-server ssh:openssh-client rrdcached:rrdcached
     corosync:corosync corosync-qdevice:corosync-qdevice corosync-qnetd:corosync-qnetd corosync-notifyd:corosync-notifyd
     ha_cluster_exporter:prometheus-hacluster-exporter dlm_controld:dlm-controld ctdbd:ctdb
+    needrestart:needrestart npm:npm
     age:age certbot:certbot pebble:pebble nginx:nginx fail2ban-server:fail2ban /usr/share/doc/python3-systemd:python3-systemd
     pacemakerd:pacemaker crm_mon:pacemaker-cli-utils pcs:pcs crm:crmsh
 "

@@ -81,6 +81,7 @@ class Electorate:
         if forgot:
             log.warning("saved value of the highest expected votes lost: waiting for a quorate member or for all nodes")
         self._abstaining = False
+        self.is_shutting_down = False
         self.last_man_standing = options.last_man_standing
         self._first = True
         self._name_of = name_of
@@ -128,6 +129,11 @@ class Electorate:
     def suffice_alone(self, members: Collection[NodeId]) -> bool:
         """Return True if the votes of `members` reach the current quorum threshold without the quorum device."""
         return sum(self._votes_of(node) for node in members) >= self.quorum
+
+    def is_majority(self, members: Collection[NodeId]) -> bool:
+        """Return True if `members` have more than half of all configured votes, without the quorum device."""
+        votes = self.options.votes
+        return 2 * sum(votes.get(node, 0) for node in members) > sum(votes.values()) + self.options.votes_of_device
 
     @property
     def most_expected(self) -> int:

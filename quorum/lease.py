@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from transport.ids import NodeId
 
@@ -53,6 +53,14 @@ class VerdictLease:
     def is_unlimited(self) -> bool:
         """True if this node's own votes suffice, so the lease never ends."""
         return not self.others if self._everyone else self.own >= self.needed
+
+    @property
+    def can_last_by_votes(self) -> bool:
+        """True if the members' votes suffice without the quorum device or a special rule."""
+        return not self._everyone and self.own + sum(self.others.values()) >= self.needed
+
+    def copy(self) -> VerdictLease:
+        return replace(self, _beats=dict(self._beats))
 
     def clear(self) -> None:
         """Discard the recorded answers of all peers, because a new ring has formed."""
@@ -107,6 +115,10 @@ class VerdictLease:
         if not self.others:
             return math.inf
         return min(min(self._beats.get(peer, -math.inf) for peer in self.others), now) + self.length
+
+    def answered_at(self, peers: Iterable[NodeId]) -> float:
+        """Return the latest time such that all `peers` have answered a message that was sent then or later."""
+        return min((self._beats.get(peer, -math.inf) for peer in peers), default=math.inf)
 
     def all_answer(self, peers: Iterable[NodeId], now: float) -> bool:
         """Return True if all `peers` answered so recently that none can have formed a ring without this node."""

@@ -17,6 +17,7 @@ _NAMED = 8  # names listed before "and N more"
 NOT_IN_A_RING = "this node is not in a ring yet"
 LEFT = "this node has left the cluster"
 GIVING_WAY = "this node gives way to the others, because its disk has failed"
+SHUTTING_DOWN = "the cluster is shutting down"
 EXTERNAL_VOTE = "the vote of corosync-qdevice is needed, which counts only for programs written for corosync"
 
 
@@ -45,7 +46,7 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
     if electorate.options.forced:
         return "local mode: only this node's vote counts"
     if electorate.rule is Rule.ABSTAINING:
-        return GIVING_WAY
+        return abstention(electorate)
     if electorate.rule is Rule.WAITING:
         sentence = f"waiting for all nodes: {present} of {electorate.own.expected} votes present"
     elif electorate.rule is Rule.TIE:
@@ -60,6 +61,11 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
     if device_due and not electorate.quorate:
         return f"{sentence}; the quorum device has not voted in this ring yet"
     return sentence
+
+
+def abstention(electorate: Electorate) -> str:
+    """Return why this node has given up its quorum."""
+    return SHUTTING_DOWN if electorate.is_shutting_down else GIVING_WAY
 
 
 def refusal_reason(verdict: Verdict) -> str:

@@ -3,7 +3,11 @@
 The electorate recounts the votes on each ring event, as votequorum does. A verdict is reported once the synchronization
 barrier has passed (`sync_activate`), and again whenever it changes. A quorate verdict is valid only while its lease
 lasts (docs/reference/guarantees.md, Q4). The lease expires if members stop answering, and a new one starts when they
-answer again. Between `on_configuration` and `sync_activate`, the old verdict stays valid for the rest of its lease.
+answer again.
+
+Between `on_configuration` and `sync_activate`, the old verdict is *carried*: it stays valid as long as nodes with
+enough votes cannot form a ring without this node. The quorum device's vote does not count for that, because the arbiter
+may give it to others as soon as it learns of the new ring.
 
 Invariants between calls:
 - If the last Verdict event is quorate, there were enough votes when it was reported and at every timeout since.
@@ -20,7 +24,7 @@ from dataclasses import replace
 from quorum import overlap, reasons
 from quorum.electorate import Electorate, Rule
 from quorum.events import QuorumStatus, SavedState, SaveState, Verdict
-from quorum.lease import VerdictLease
+from quorum.lease import SHARE, VerdictLease
 from quorum.messages import (
     MAX_NAME,
     CancelWait,
@@ -81,6 +85,8 @@ class Votequorum(Service):
         self._saved = saved
         self._electorate = Electorate(me, options, saved, name_of, self._log)
         self._lease = VerdictLease(options.t_excl)
+        self._carried = self._lease.copy()  # the lease of the old verdict, until the barrier has passed
+        self._renewable_until = -math.inf  # answers to later messages do not renew the old verdict
         self._timers = Timers()
         self.events: deque[Multicast | Verdict | SaveState] = deque()
         self._ring = NO_RING
@@ -100,13 +106,20 @@ class Votequorum(Service):
 
         The previous verdict stays valid until its lease ends or the synchronization barrier passes.
         """
-        device = self._electorate.device
+        device, was_quorate = self._electorate.device, self.quorate(now)
         if (self._reported.quorate or self._reported.by_votes) and not self._syncing:
             # The arbiter may now give its vote to another ring, so only members support the old verdict.
             self._lease.drop_device_vote()
             self._until = min(self._lease.ends_at(now), now + self._lease.length)
-        self._syncing = True
-        self._lease.t_excl = self._electorate.options.t_excl
+            self._carried = self._lease.copy()
+        self._carried.t_excl = min(self._carried.t_excl, change.exclusion)
+        is_complete = set(self._reported.members).issubset(change.members)
+        has_votes = self._electorate.is_majority(change.members) and not self.needs_device(change.members)
+        if was_quorate and is_complete and has_votes:
+            # The nodes that have joined replace the device's vote.
+            self._until = max(self._until, change.answered_at + SHARE * min(change.exclusion, self._lease.t_excl))
+        self._syncing, self._renewable_until = True, -math.inf
+        self._lease.t_excl = min(self._electorate.options.t_excl, change.exclusion or math.inf)
         self._lease.clear()
         self._ring, self._members = change.ring_id, change.members
         if self._electorate.on_membership(change.members):
@@ -116,6 +129,21 @@ class Votequorum(Service):
         self._device_due = device.alive and not self._electorate.suffice_alone(change.members)
         if self._device_due:
             self._timers.set("device", now + self._electorate.options.device_sync_timeout)
+
+    def keep_carrying(self, now: float) -> None:
+        """Let the new ring renew the old verdict for one more lease, because no member was lost to silence.
+
+        On a slow network, a restarted node is back before the barrier of the ring without it has passed.
+        """
+        self._renewable_until = now + self._carried.length
+
+    def _renew_carried(self, now: float) -> bool:
+        """Extend the old verdict if the new ring needs no device and all its members answer. Return True if so."""
+        if not self.quorate(now) or not self._electorate.is_majority(self._members) or self.needs_device(self._members):
+            return False
+        answered_at = self._lease.answered_at(node for node in self._members if node != self.me)
+        self._until = max(self._until, min(answered_at, self._renewable_until, now) + self._carried.length)
+        return True
 
     @property
     def has_lowered_expected_votes(self) -> bool:
@@ -142,6 +170,12 @@ class Votequorum(Service):
         t_excl: the shortest time after which any member excludes a silent node, in seconds.
         """
         self._lease.t_excl = min(self._electorate.options.t_excl, t_excl)
+        self._update_verdict(now)
+
+    def set_exclusion(self, t_excl: float, now: float) -> None:
+        """Set this node's own exclusion time. The lease gets longer only with the next call of `limit_exclusion`."""
+        self._electorate.options = replace(self._electorate.options, t_excl=t_excl)
+        self._lease.t_excl = min(self._lease.t_excl, t_excl)
         self._update_verdict(now)
 
     def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
@@ -204,10 +238,14 @@ class Votequorum(Service):
     # -- requests --------------------------------------------------------------------------------------------
 
     def set_expected(self, value: int, for_good: bool = False) -> None:
-        """Set expected votes on all members. Raises the same errors as `check_expected`."""
+        """Set expected votes on all members. Raises the same errors as `check_expected`.
+
+        for_good: True if the absent nodes are permanently lost. If they had all votes, this node gets one.
+        """
         self.check_expected(value, for_good)
-        own = self._in_a_ring().own
-        self._multicast(Configured(value, own.votes) if for_good else SetExpected(value))
+        e = self._in_a_ring()
+        votes = e.own.votes if any(e.present.values()) else 1
+        self._multicast(Configured(value, votes) if for_good else SetExpected(value))
 
     def check_expected(self, value: int, for_good: bool = False) -> None:
         """Check that expected votes can be set to `value` now.
@@ -278,8 +316,13 @@ class Votequorum(Service):
         """
         self._electorate.set_abstaining(abstaining)
         if abstaining and self._syncing:
-            self._report(self._verdict(False, reasons.GIVING_WAY, gives_way=True), -math.inf)
+            self._report(self._verdict(False, reasons.abstention(self._electorate), gives_way=True), -math.inf)
         self._update_verdict(now)
+
+    def on_shutdown(self, now: float) -> None:
+        """Give up quorum for good, because the whole cluster is shutting down."""
+        self._electorate.is_shutting_down = True
+        self.set_abstaining(True, now)
 
     def prepare_leave(self) -> bool:
         """Prepare a clean leave. Return True if the other members must receive a message before this node leaves.
@@ -416,13 +459,41 @@ class Votequorum(Service):
             if peer == self.me or peer not in self._members:
                 continue
             self._lease.beat(peer, sent_at)
+            if self._syncing:
+                self._carried.beat(peer, sent_at)
             if not self._reported.quorate and self._electorate.quorate:
                 self._update_verdict(now)
-        if self._syncing or not self._reported.quorate or now < self._until - self._lease.length / 2:
+        if self._syncing:
+            return self._renew_carried(now)
+        if not self._reported.quorate or now < self._until - self._lease.length / 2:
             return False
         # updated early enough that the old end causes no unnecessary timeout
         self._until = max(self._until, self._lease.ends_at(now))
         return True
+
+    def accepts_promise(self, ring_id: RingId, now: float) -> bool:
+        """Return True if this node's verdict is quorate and for that ring, and can last without the device's vote."""
+        lease = self._carried if self._syncing else self._lease
+        return self.quorate(now) and ring_id == self._reported.ring_id and lease.can_last_by_votes
+
+    def on_promise(self, peer: NodeId, ring_id: RingId, sent_at: float, now: float) -> None:
+        """Renew the lease with the answer of a member of `ring_id` that has given up its own verdict.
+
+        The peer has promised to form no ring without this node for T_excl (clusterd/node/standby.py).
+
+        sent_at: when this node asked for the promise.
+        """
+        if not self.accepts_promise(ring_id, now):
+            return
+        if self._syncing:
+            self._carried.beat(peer, sent_at)
+            self._until = max(self._until, min(self._carried.ends_at(now), now + self._carried.length))
+        else:
+            self.beat((peer,), sent_at, now)
+
+    def needs_device(self, members: Collection[NodeId]) -> bool:
+        """Return True if a ring of `members` would have too few votes without the quorum device."""
+        return not self._electorate.suffice_alone(members)
 
     @property
     def reported_quorate(self) -> bool:

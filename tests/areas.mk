@@ -7,7 +7,7 @@
 # NAME.online   set if it downloads packages, and therefore cannot run in a network of its own
 
 AREAS := project transport quorum store daemon simulator mutants node joining arbiter mount guests web network \
-	install compat importing torture fuzz stories device bench pacemaker compiled documented packages vm
+	install compat importing torture fuzz stories device bench pacemaker compiled documented packages cloud vm
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
 project.then = $(MAKE) check && for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
 project.code := transport quorum cfs clusterd guests systemd docs pyproject.toml conftest.py Makefile .ci
@@ -41,7 +41,7 @@ stories.minutes := 10
 mutants.tests := tests/mutants
 mutants.then = $(PY) -m tests.mutants --known
 mutants.code := transport quorum cfs clusterd/node clusterd/reconfig clusterd/records clusterd/mount
-mutants.minutes := 3
+mutants.minutes := 15
 
 fuzz.tests := tests/fuzz
 fuzz.then = $(PY) -m tests.fuzz --minutes 2 --seed $(SEED)
@@ -74,7 +74,7 @@ mount.minutes := 3
 
 guests.tests := tests/guests
 guests.code := guests
-guests.minutes := 10
+guests.minutes := 20
 
 web.tests := tests/live/web
 web.code := clusterd/web clusterd/auth clusterd/cli/access clusterd/admin/accounts.py
@@ -118,6 +118,11 @@ packages.code := packaging/debian $(wildcard packaging/*.sh) packaging/locks sys
 packages.minutes := 25
 packages.online := yes
 
+cloud.tests := tests/live/packages/test_cloud_image.py
+cloud.code := guests/config guests/qemu systemd packaging/debian tests/guests/linux docs/how-to/clone-a-cloud-image.md
+cloud.minutes := 20
+cloud.online := yes
+
 # Run it on an idle machine: the emulated hosts miss their deadlines beside other work.
 vm.then = place=$$(mktemp -d) && $(PY) -m tests.vm $$place/storage && $(PY) -m tests.vm.guests $$place/guests && rm -r $$place
 vm.code := tests/vm docs/how-to/use-shared-storage.md
@@ -135,6 +140,8 @@ area_pytest = $(if $(IS_ROOT),$(if $($*.online),,$(ISOLATED))) $(PYTEST) $(if $(
 
 # Some tests run after the others, and alone. pytest exits with 5 if all of them lack their hardware.
 area-fuzz: venv-fuzz
+area-guests area-web area-compiled: assets
+area-guests: build/linux/guest.qcow2
 $(addprefix area-,$(AREAS)): area-%: build/wheels/stamp
 	@echo "== $*: about $($*.minutes) minutes"
 	@$(if $($*.tests),$(area_pytest) $(BY_FILE) -m "not alone")

@@ -58,7 +58,9 @@ MEANINGS = {
     "nodelist.node": {
         "nodeid name": "required",
         "identity": "the node's public key; required",
+        "site": "the node's room or town",
         "quorum_votes": "the node's votes",
+        "sleep_votes sleep_boot sleep_macs": "set by `node sleep`",
         " ".join(f"ring{link}_addr" for link in range(8)): "address or host name on that link",
     },
     "quorum": {

@@ -17,6 +17,7 @@ This page is generated from the commands of `clusterctl`. Each prints the same t
 anywhere; `--` ends them. These apply to all commands:"""
 SHARED = "These mean the same in every command that has them, unless it explains them itself:"
 SHARED_FROM = 4  # commands
+LINKED_FROM = 30  # words
 
 
 def bullets(rows: list[tuple[str, str]]) -> str:
@@ -40,20 +41,32 @@ def shared_rows() -> list[tuple[str, str]]:
     return sorted(dict(reversed(frequent)).items())
 
 
-def section(command: Command, level: str, shared: list[tuple[str, str]]) -> list[str]:
+def description(command: Command, first_use: dict[str, str]) -> list[str]:
+    """Return a command's paragraphs. A long last one that also ends an earlier command becomes a link to it."""
+    *blocks, last = map(prose, command.paragraphs)
+    first = first_use.setdefault(last, command.words)
+    if first != command.words and len(last.split()) >= LINKED_FROM:
+        last = f"The last paragraph of [{first}](#{first.replace(' ', '-')}) applies too."
+    return [*blocks, last]
+
+
+def section(command: Command, level: str, shared: list[tuple[str, str]], first_use: dict[str, str]) -> list[str]:
     blocks = [f"{level} {command.words}"]
     if isinstance(command, Group):
-        below = [block for child in command.children() for block in section(child, "###", shared)]
+        below = [block for child in command.children() for block in section(child, "###", shared, first_use)]
         return [*blocks, command.paragraphs[0], *below]
     shown = [row for row in rows_of(command) if row not in shared]
-    return [*blocks, f"`{usage(command)}`", *map(prose, command.paragraphs), bullets(shown)]
+    if usage(command) != command.words:  # otherwise it would repeat the heading
+        blocks.append(f"`{usage(command)}`")
+    return [*blocks, *description(command, first_use), bullets(shown)]
 
 
 def generate() -> str:
     renamed = [(old, f"`{new}`") for old, new in ROOT.aliases.items() if ":" not in new]
     shared = shared_rows()
+    first_use: dict[str, str] = {}
     blocks = [HEAD, bullets(parameters((*GLOBAL_OPTIONS, HELP, VERSION))), SHARED, bullets(shared)]
-    blocks += [block for child in ROOT.children() for block in section(child, "##", shared)]
+    blocks += [block for child in ROOT.children() for block in section(child, "##", shared, first_use)]
     blocks += ["## Exit status", bullets(list(EXIT_STATUSES))]
     blocks += ["## Words of version 0.3", "All of them still work. These are now called differently:", bullets(renamed)]
     return "\n\n".join(filter(None, blocks)) + "\n"

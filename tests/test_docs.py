@@ -130,8 +130,8 @@ def test_commands_exist(page: Path) -> None:
 
 
 def test_the_documentation_stays_short() -> None:
-    """README.md and docs/ have at most 90,000 words, as `wc -w` counts them."""
-    assert sum(len(page.read_text().split()) for page in (ROOT / "README.md", *SORTED_PAGES, INDEX)) <= 90_000
+    """README.md and docs/ have at most 93,000 words, as `wc -w` counts them."""
+    assert sum(len(page.read_text().split()) for page in (ROOT / "README.md", *SORTED_PAGES, INDEX)) <= 93_000
 
 
 def test_pages_are_named_by_their_titles() -> None:

@@ -76,6 +76,7 @@ class NodeConfig:
 
     addresses: link -> IP address or host name.
     identity:  X25519 public key, 32 bytes.
+    site:      the room or town that the node is in; "" if it is not known.
     """
 
     id: NodeId
@@ -83,6 +84,7 @@ class NodeConfig:
     addresses: dict[LinkId, str] = field(hash=False)
     votes: int = 1
     identity: bytes = b""
+    site: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +102,11 @@ class TransportConfig:
     totem: TotemConfig = TotemConfig()
     link_mode: str = "passive"
     mtu_cap: int = 9000
+
+    @property
+    def sites(self) -> dict[NodeId, str]:
+        """The site of each node that has one."""
+        return {node.id: node.site for node in self.nodes.values() if node.site}
 
     def __post_init__(self) -> None:
         if self.me not in self.nodes or len(self.nodes) > MAX_RING_MEMBERS:

@@ -284,13 +284,14 @@ class Endpoint:
         self.out.clear()
 
     def reconfigure(self, config: TransportConfig, resolve: Resolve, now: float) -> None:
-        """Apply new nodes, addresses, links, priorities and timing without a restart.
+        """Apply new nodes, sites, addresses, links, priorities and timing without a restart.
 
         If a node's identity is not a valid public key, raises BadArgument without changing anything.
         """
         self.security.reconfigure({n.id: n.identity for n in config.nodes.values() if n.id != config.me}, now)
         self.links.reconfigure(config, resolve, now)
         self.srp.reconfigure(config.totem, {n.id: n.votes for n in config.nodes.values()}, now)
+        self.srp.set_sites(config.sites, now)
         self._pump(now)
 
     def set_exclusion_times(self, shortest: float, longest: float, now: float) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from math import inf
 
 from transport.ids import LinkId, NodeId, RingId
 
@@ -34,6 +35,9 @@ class ConfigurationChange:
     joined, left: the changes since the previous regular configuration. A node that has restarted appears in both.
     incarnations: for each member, the number that identifies its current process. A restarted process counts as a new
                   member, although its node id is the same.
+    answered_at:  when this node sent the last token that all members of a regular configuration have passed on.
+    exclusion:    the shortest T_excl of these members in seconds; 0 if one is unknown. None of them forms a ring
+                  without this node before `answered_at` + `exclusion`.
     """
 
     regular: bool
@@ -43,6 +47,8 @@ class ConfigurationChange:
     left: tuple[NodeId, ...] = ()
     transitional_members: tuple[NodeId, ...] = ()
     incarnations: dict[NodeId, int] = field(default_factory=dict, hash=False)
+    answered_at: float = field(default=-inf, compare=False)
+    exclusion: float = field(default=0.0, compare=False)
 
 
 @dataclass(slots=True)

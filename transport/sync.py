@@ -76,7 +76,8 @@ class SyncBarrier:
 
     def __init__(self, me: NodeId, services: Iterable[Service], log: Log) -> None:
         self._me = me
-        self._services = [service for service in services if service.name]
+        self._services = list(services)
+        self._named = [service for service in self._services if service.name]
         self._log = log
         self._ring = NO_RING
         self._members: tuple[NodeId, ...] = ()
@@ -109,7 +110,7 @@ class SyncBarrier:
         """Send this node's SYNC message, unless it has already been sent or a service is not ready."""
         if not self._sent and self._members and all(service.sync_ready for service in self._services):
             self._sent = True
-            self.out.append(encode(self._ring, {service.name: service.sync_state() for service in self._services}))
+            self.out.append(encode(self._ring, {service.name: service.sync_state() for service in self._named}))
 
     def hold(self, delivery: Delivery) -> None:
         """Buffer a message until all members have sent their state.
@@ -153,7 +154,7 @@ class SyncBarrier:
         self.done = True
         by_service = {
             name: {m: self._received[m][name] for m in self._members if name in self._received[m]}
-            for name in (service.name for service in self._services)
+            for name in (service.name for service in self._named)
         }
         return Synchronized(self._ring, self._members, by_service)
 

@@ -180,6 +180,13 @@ _PAGE: tuple[tuple[str, str, str, Callable[[Sequence[Row]], list[Block]]], ...] 
     ),
     ("store", "Durable writes", "Each write is answered when it is on disk on all required nodes.", _store),
     (
+        "distance",
+        "Several sites",
+        "A letter is a node's site, and the time is the round trip between sites. corosync only delivers a message. "
+        "For etcd, which writes at its leader, an election counts as a lost quorum.",
+        dots,
+    ),
+    (
         "mount",
         "Files of the mounted tree",
         "File operations of ordinary programs. When a file is closed, its data is on disk on a majority. The "

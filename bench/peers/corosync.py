@@ -65,7 +65,7 @@ def all_links_up(told: str, others: int, links: int) -> bool:
 
 
 class Corosync(AgentRing):
-    """A ring of corosync daemons; see bench.subjects.Ring. Enter it in the main thread."""
+    """A ring of corosync daemons; see bench.subjects.Ring. It ends with the thread that has entered it."""
 
     name = "corosync"
 

@@ -14,6 +14,7 @@ import shutil
 import subprocess
 import time
 from array import array
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Self
 
@@ -49,7 +50,7 @@ def command(place: Place, node: int) -> list[str]:
 
 
 class Etcd:
-    """An etcd cluster; see bench.subjects.Store. Enter it in the main thread."""
+    """An etcd cluster; see bench.subjects.Store. It ends with the thread that has entered it."""
 
     name = "etcd"
     durability = "synced to the log on a majority, then acknowledged (its default)"
@@ -99,6 +100,13 @@ class Etcd:
     def processes(self, node: int) -> list[int]:
         return [self._members[node].pid]
 
+    def term(self) -> int:
+        """Return the highest term of any member, which grows with every election. Raises Trouble."""
+        try:
+            return max(int(self._request(node, "status")["raftTerm"]) for node in self.ids)
+        except KeyError:
+            raise Trouble("a member of etcd does not report its term") from None
+
     def _let_first_lead(self) -> None:
         """Wait for a leader, and make the first node the leader.
 
@@ -136,9 +144,11 @@ class Etcd:
         finally:
             connection.close()
 
-    def write(self, clients: int, nodes: list[int], size: int, seconds: float) -> array[int]:
+    def write(
+        self, clients: int, nodes: list[int], size: int, seconds: float, pauses: Iterator[float] | None = None
+    ) -> array[int]:
         paths = [str(self._home(node) / _SOCKET) for node in nodes]
-        return writers.write(self.name, paths, clients, seconds, lambda _, here: _Puts(here, size))
+        return writers.write(self.name, paths, clients, seconds, lambda _, here: _Puts(here, size), pauses)
 
 
 class _Puts:

@@ -105,6 +105,8 @@ def _faults(rng: random.Random) -> Iterator[Line]:
             for subject, value in (("clusterd", ours), ("corosync", theirs)):
                 value *= 1e3 * rng.uniform(0.9, 1.1)
                 yield _figure("links", case, subject, "pause in deliveries", "ms", turn, value)
+        for subject, value in (("clusterd", 770.0), ("corosync", 780.0), ("etcd", 310.0)):
+            yield _figure("distance", "ABCDE, 300 ms", subject, "a write", "ms", turn, value * rng.uniform(0.9, 1.1))
         for case, ours, theirs in (("a node loses power", 1.2, 10.3), ("the nodes lose each other", 0.8, 7.1)):
             for subject, value in (("clusterd", ours), ("corosync", theirs)):
                 yield _figure("arbiter", case, subject, "interruption", "s", turn, value * rng.uniform(0.9, 1.1))

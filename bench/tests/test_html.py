@@ -114,7 +114,7 @@ def test_missing_suites_are_shown(whole: str) -> None:
     """The section of a missing suite says that it was not measured, and how to measure it."""
     text = " ".join(Checked(page([FIGURE])).text.split())
     missing = re.findall(r"Not measured in this run\. python -m bench (\w+) measures it\.", text)
-    assert " ".join(missing) == "latency throughput pps failover arbiter links store mount jitter scale"
+    assert " ".join(missing) == "latency throughput pps failover arbiter links store distance mount jitter scale"
     assert "Not measured" not in whole
 
 

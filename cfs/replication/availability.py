@@ -24,6 +24,7 @@ class Availability:
     me: NodeId
     now: float
     leaving: bool
+    ended: str  # why writes have ended for good, or ""
     session: RingSession
     store: LocalStore
 
@@ -31,6 +32,17 @@ class Availability:
     def open(self) -> bool:
         """True if the members have opened the store for writes, and this node has caught up with the leader."""
         return self.session.catchup.caught_up and self.session.primary.opened
+
+    @property
+    def is_reopening(self) -> bool:
+        """True if the store is closed only until the members of a new ring have a verdict and the same state."""
+        session, primary = self.session, self.session.primary
+        if self.leaving or self.open or self.disk_trouble() or not primary.members:
+            return False
+        if not session.verdict or primary.choice is None:
+            return session.quorate or not session.verdict
+        is_held_up = bool(primary.failed_disks or session.device.refusal(primary, self.store.log))
+        return session.quorate and primary.choice.leader is not None and session.catchup.caught_up and not is_held_up
 
     def write_refusal(self) -> tuple[type[Refused], str] | None:
         """Return the class and message of the error that a write would raise now, or None if writes are accepted."""
@@ -60,6 +72,8 @@ class Availability:
         """
         primary, catchup = self.session.primary, self.session.catchup
         choice = primary.choice
+        if self.ended:
+            return self.ended
         if self.leaving:
             return LEAVING
         if self.session.closed or not self.session.verdict:

@@ -49,7 +49,7 @@ class PendingWrites:
     def __contains__(self, ident: bytes) -> bool:
         return ident in self._pending
 
-    def add(self, operation: Operation, now: float) -> PendingWrite | None:
+    def add(self, operation: Operation, deadline: float) -> PendingWrite | None:
         """Add a write. Return None if the same write is already pending.
 
         Raises QueueFull if the queue has no room for the write, and TooLarge if the operation is too large.
@@ -68,7 +68,7 @@ class PendingWrites:
         settings = self._settings
         if len(self._pending) >= settings.max_pending or self._bytes + len(encoded) > settings.max_pending_bytes:
             raise QueueFull(f"{len(self._pending)} writes are pending on this node: try again later")
-        pending = PendingWrite(operation, encoded, now + settings.deadline)
+        pending = PendingWrite(operation, encoded, deadline)
         self._pending[operation.id] = pending
         self._bytes += len(encoded)
         return pending
@@ -78,6 +78,10 @@ class PendingWrites:
         found = self._pending.pop(ident)
         self._bytes -= len(found.encoded)
         return found
+
+    def limit_deadlines(self, latest: float) -> None:
+        for pending in self._pending.values():
+            pending.deadline = min(pending.deadline, latest)
 
     def take_expired(self, now: float) -> list[PendingWrite]:
         """Remove and return the writes past their deadline. Writes expire in order of arrival."""
@@ -113,15 +117,14 @@ class PendingReads:
     serves all reads that were waiting when it was sent.
     """
 
-    def __init__(self, deadline: float) -> None:
-        self._deadline = deadline
+    def __init__(self) -> None:
         self._number = 0
         self._waiting: dict[int, float] = {}  # token -> deadline
         self._in_flight: dict[int, float] = {}
         self._confirmed: deque[tuple[int, dict[int, float]]] = deque()  # (log index that must be applied first, reads)
 
-    def add(self, token: int, now: float) -> None:
-        self._waiting[token] = now + self._deadline
+    def add(self, token: int, deadline: float) -> None:
+        self._waiting[token] = deadline
 
     def next_barrier(self) -> int | None:
         """Return the number of a BARRIER to send now, or None."""
@@ -184,7 +187,8 @@ class PendingReads:
 class PendingRequests:
     """All requests on this node that are waiting for an answer.
 
-    reads: the linearizable reads.
+    reads:    the linearizable reads.
+    deadline: the seconds within which a new request is answered.
     """
 
     def __init__(
@@ -194,19 +198,27 @@ class PendingRequests:
 
         report: called with an event for each answer.
         """
-        self._settings = settings
+        self.deadline = settings.deadline
         self._holders = holders
         self._is_kept = is_kept
         self._report = report
         self._writes = PendingWrites(settings)
-        self.reads = PendingReads(settings.deadline)
+        self.reads = PendingReads()
 
     def __bool__(self) -> bool:
         return len(self._writes) > 0 or self.reads.next_deadline() is not None
 
+    def set_deadline(self, seconds: float, now: float) -> None:
+        """Change the deadline. A shorter one also applies to the pending writes, which must expire in order."""
+        self.deadline = seconds
+        self._writes.limit_deadlines(now + seconds)
+
     def add_write(self, operation: Operation, now: float) -> PendingWrite | None:
         """Add a write (see PendingWrites.add)."""
-        return self._writes.add(operation, now)
+        return self._writes.add(operation, now + self.deadline)
+
+    def add_read(self, token: int, now: float) -> None:
+        self.reads.add(token, now + self.deadline)
 
     def unsent_writes(self, ring: RingId) -> list[PendingWrite]:
         """Return the writes not yet sent in this configuration."""
@@ -237,7 +249,7 @@ class PendingRequests:
 
     def fail_expired(self, now: float) -> None:
         """Answer the requests whose deadline has passed."""
-        text = f"within {self._settings.deadline:g} s"
+        text = f"within {self.deadline:g} s"
         for pending in self._writes.take_expired(now):
             self._report(Outcome(pending.operation, None, f"not committed {text}"))
         for token in self.reads.take_expired(now):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cfs.events import StoreSettings, StoreStatus
+from cfs.events import REOPEN_LIMIT, StoreSettings, StoreStatus
 from cfs.limits import DEVICE_LEVEL
 from cfs.log.log import Mark, ReplicatedLog
 from cfs.log.records import VoterSet
@@ -14,6 +14,7 @@ from cfs.replication.forecast import StoreForecast
 from cfs.replication.local_store import LocalStore
 from cfs.replication.manual_recovery import ManualRecovery, RecoverySurvey
 from cfs.replication.messages import Health
+from cfs.replication.pending import PendingRequests
 from cfs.replication.primary import Primary, is_required_set
 from cfs.replication.ring_session import RingSession
 from cfs.replication.witness import QuorumDevice, lacks_holders, reported_stores
@@ -33,6 +34,8 @@ class ReplicaView(Service):
     _now: float
     _leaving: bool
     _held: bool
+    _ended: str
+    _pending: PendingRequests
     _store: LocalStore
     _primary: Primary
     _device: QuorumDevice
@@ -105,6 +108,23 @@ class ReplicaView(Service):
         """Return the error that a write would raise now, or None."""
         made = self._availability().write_refusal()
         return made[0](made[1]) if made else None
+
+    @property
+    def deadline(self) -> float:
+        """The seconds within which a write or a linearizable read is answered."""
+        return self._pending.deadline
+
+    @property
+    def extension(self) -> float:
+        """The seconds that a slow ring adds to the deadline, and to the wait for a store that is reopening."""
+        return self._pending.deadline - self.settings.deadline
+
+    def is_reopening(self, now: float) -> bool:
+        """Return True if a request that is refused now should wait instead, provided that this node is quorate.
+
+        After a membership change, the arbiter may have to write its record, or a returning member has to catch up.
+        """
+        return now < self._session.started + REOPEN_LIMIT + self.extension and self._availability().is_reopening
 
     def missing_writes(self) -> str | None:
         """Return a one-sentence explanation if the newest writes may exist only in an absent or lost store.
@@ -251,4 +271,4 @@ class ReplicaView(Service):
         )
 
     def _availability(self) -> Availability:
-        return Availability(self.me, self._now, self._leaving or self._held, self._session, self._store)
+        return Availability(self.me, self._now, self._leaving or self._held, self._ended, self._session, self._store)

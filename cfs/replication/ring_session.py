@@ -79,6 +79,7 @@ class RingSession:
         self.me = context.me
         self.primary = primary
         self.closed = closed
+        self.started = now
         self.quorate, self.verdict = False, ""
         self.levels: dict[NodeId, int] = {}
         self.wanted_level = 1
@@ -94,7 +95,7 @@ class RingSession:
         self._events = context.events
         self._on_malformed = context.on_malformed
         self._logger = context.logger
-        self._reports_short = waits_for_barrier(self.me, primary.members)
+        self._reports_short = waits_for_barrier(self.me, primary.members, self.device.configured)
         self._reported = False
         self._disk_worked = True  # as far as the members know
         self._claimed: int | None = None

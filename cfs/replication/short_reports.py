@@ -23,9 +23,12 @@ from transport.ids import NodeId
 FEW_MEMBERS = 9  # up to this many send full reports at once, which saves a rotation of the token
 
 
-def waits_for_barrier(me: NodeId, members: tuple[NodeId, ...]) -> bool:
-    """Return True if this member waits for the synchronization barrier and then sends a short report."""
-    return len(members) > FEW_MEMBERS and me != members[0]
+def waits_for_barrier(me: NodeId, members: tuple[NodeId, ...], has_arbiter: bool) -> bool:
+    """Return True if this member waits for the synchronization barrier and then sends a short report.
+
+    It never does with an arbiter: the barrier may wait for the arbiter's vote, which needs all reports.
+    """
+    return len(members) > FEW_MEMBERS and me != members[0] and not has_arbiter
 
 
 def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 
-from clusterd.admin import guests, new_config
+from clusterd.admin import belongings, new_config
 from clusterd.admin.importing import old_config, programs
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
@@ -121,7 +121,7 @@ def check_no_corosync_cluster(paths: NodePaths) -> None:
 
 def _report_leftovers(paths: NodePaths, node: str, report: ReportStep) -> None:
     """Report guests of other nodes whose configurations this host has kept from a former cluster."""
-    if others := guests.find_guests(paths, {node}).others:
+    if others := belongings.read_belongings(paths, {node}).others:
         text = f"these include guests from a former cluster: {join_first(others)}"
         report(f"{text}; to remove a node's files, run clusterctl fs rm -r nodes/NODE")
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.admin.active_config import load_active_config
 from clusterd.client import Client, Failed
+from clusterd.config.schema import ClusterConfig, with_chosen_token
 from clusterd.config.timing import FORMING, detection_time, harmless_pause, link_down_time
 from clusterd.text import join_names, printable
 from quorum.lease import VerdictLease
 
 if TYPE_CHECKING:
-    from clusterd.config.schema import ClusterConfig
     from clusterd.control.responses.status import Link
 
 
@@ -39,17 +39,19 @@ def explain_failover(client: Client) -> FailoverReport:
     if "Forced" in status["quorum"]["flags"]:
         raise Failed("this node is in local mode: no other node can take over")
     config = load_active_config(client, status["node"]["id"])
-    links = client.links()["links"]
-    return FailoverReport(config, links)
+    config = with_chosen_token(config, status["ring"].get("token_s", 0.0))
+    return FailoverReport(config, client.links()["links"], status["ring"].get("token_reason", ""))
 
 
 class FailoverReport:
     """Reports a cluster's failover times, as JSON data and as text.
 
-    links: the paths from this node to its peers.
+    links:  the paths from this node to its peers.
+    reason: why the token timeout has its value; "" if an older daemon does not say.
     """
 
-    def __init__(self, config: ClusterConfig, links: list[Link]) -> None:
+    def __init__(self, config: ClusterConfig, links: list[Link], reason: str = "") -> None:
+        self.reason = reason
         self.config, self.totem, self.paths = config, config.transport.totem, links
         # A token rotation takes half a round trip per node. The longer it takes, the shorter a harmless pause.
         latency = max((link["latency_s"] or 0.0 for link in links if link["active"]), default=0.0)
@@ -76,6 +78,7 @@ class FailoverReport:
                 {"name": t.name, "seconds": t.seconds, "key": t.key or None, "configured": t.configured}
                 for t in timeouts
             ],
+            "token_reason": self.reason or None,
             "harmless_pause_s": round(self.pause, 3),
             "link_mode": self.config.transport.link_mode,
             "links": [
@@ -106,7 +109,7 @@ class FailoverReport:
         return self._timeout("lease", length, "token", "the node is no longer quorate")
 
     def setting(self, timeout: Timeout) -> str:
-        return f"{timeout.key}{'' if timeout.configured else ' (default)'}" if timeout.key else ""
+        return f"{timeout.key}{'' if timeout.configured else ' (not set)'}" if timeout.key else ""
 
     def link_lines(self) -> list[str]:
         """Return one line for each group of peers that are reached over the same links, followed by general remarks."""
@@ -132,7 +135,7 @@ class FailoverReport:
         else:
             lines.append("a link failure alone does not exclude a node: a lost token is resent over all links")
             configured = any(path.endswith(".knet_ping_timeout") for path in self.config.flat)
-            timeout = f"{self.links[0].ping_timeout:.2f} s{'' if configured else ' by default'}"
+            timeout = f"{self.links[0].ping_timeout:.2f} s{'' if configured else ', half of the token timeout'}"
             lines.append(f"knet_ping_timeout ({timeout}) sets how soon a link is considered down")
         detection = detection_time(self.totem)
         lines.append(f"a node whose last link fails is excluded like a failed node, after {detection:.2f} s")

@@ -2,8 +2,8 @@
 
 All checks run before anything is changed. Then the cluster adds this host to its nodelist, without a vote, and this
 host starts a new daemon. The host's old files are kept in a separate directory (undo/file_swap.py). Once the new node
-is a member and has all files, it requests its vote. The join is complete when all nodes have agreed to grant the vote.
-From then on, the daemons carry out any remaining steps.
+is a member and has all files, it adds those of its guests (belongings.py) and requests its vote. The join is complete
+when all nodes have agreed to grant the vote. From then on, the daemons carry out any remaining steps.
 
 If the join is interrupted earlier, both the host and the cluster return to their previous state:
 
@@ -27,6 +27,7 @@ from typing import Any, cast
 from cfs.limits import LEVEL
 from clusterd import __version__
 from clusterd.admin import addresses, create
+from clusterd.admin.belongings import Belongings, read_belongings, write_guests
 from clusterd.admin.https_client import HttpsClient
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
@@ -54,6 +55,7 @@ from clusterd.paths import JOINING_FOLDER
 from clusterd.state import old_cluster, unfinished_join
 from clusterd.state.file_swap import FileSwap
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import label_list
 
 _RETRY = 0.3
 """Seconds between attempts while another change is in progress."""
@@ -70,6 +72,7 @@ class JoinRequest:
     links:  link -> this host's address, for the links given by the user.
     secret: a token or the cluster's password.
     code:   the TOTP code of the user `admin`, if the password requires one.
+    own:    the guests and storages that this host brings along.
     """
 
     name: str
@@ -79,6 +82,8 @@ class JoinRequest:
     votes: int = 1
     force: bool = False
     code: str = field(default="", repr=False)
+    own: Belongings = field(default_factory=Belongings, repr=False)
+    site: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,6 +122,7 @@ class JoinAttempt:
         self._swap = swap
         self._ticket = os.urandom(16).hex()
         self._reports_level = False  # True if the member accepts this host's store level
+        self._accepts_belongings = False  # True if the member can add this host's guests and storages
         self._skew = 0.0  # seconds by which this host's clock is ahead of the member's
         self._stopped = False  # True once this host's previous daemon has been stopped
 
@@ -128,8 +134,12 @@ class JoinAttempt:
             theirs = f"{self._remote.host} runs clusterd {reply.get('version')}"
             text = f"{theirs}, which cannot admit a host that runs {__version__}"
             raise Failed(text, "install the same version on both")
+        if self._request.site and "site" not in reply:
+            text = f"{self._remote.host} runs clusterd {reply.get('version')}, which does not know sites"
+            raise Failed(text, "update it; or join without --site, and set the site later with `clusterctl node set`")
         self._skew = (before + time.time()) / 2 - float(reply["time"])
         self._reports_level = "level" in reply
+        self._accepts_belongings = "belongings" in reply
         return str(reply["cluster"])
 
     def _contact(self) -> tuple[float, dict[str, Any]]:
@@ -146,16 +156,23 @@ class JoinAttempt:
                 if not deadline.sleep(_RETRY):
                     raise
 
-    def check(self, guests: tuple[int, ...]) -> JoinPlan:
+    def check(self) -> JoinPlan:
         """Check whether this host can join, without changing anything."""
-        reply = cast("JoinCheck", self._remote.post("/join/check", self._request_body({}, guests)))
+        reply = cast("JoinCheck", self._remote.post("/join/check", self._request_body({})))
         own = self._addresses(reply)
         if own:  # now the cluster can check the addresses too
-            reply = cast("JoinCheck", self._remote.post("/join/check", self._request_body(own, guests)))
+            reply = cast("JoinCheck", self._remote.post("/join/check", self._request_body(own)))
         problems = [one["message"] for one in reply["problems"] if not (one["forced"] and self._request.force)]
         overridden = [one["message"] for one in reply["problems"] if one["forced"] and self._request.force]
         if (objection := old_cluster.check_movable(self._paths)) is not None:
             problems.append(objection)
+        problems += self._request.own.find_obstacles()
+        if not self._accepts_belongings:
+            text = f"{self._remote.host} runs an older clusterd, which cannot add this host's"
+            if self._request.own.guests:
+                problems.append(f"{text} guests: update that node first, or join through one that is up to date")
+            elif self._request.own.storages:
+                overridden.append(f"{text} storages")
         ports = {int(link): port for link, port in reply["links"].items()}
         return JoinPlan(
             cluster=reply["cluster"],
@@ -168,13 +185,13 @@ class JoinAttempt:
             warnings=[*reply["warnings"], *overridden],
         )
 
-    def measure_network(self, plan: JoinPlan, guests: tuple[int, ...]) -> tuple[list[ProbeRow], list[LinkProblem]]:
+    def measure_network(self, plan: JoinPlan) -> tuple[list[ProbeRow], list[LinkProblem]]:
         """Measure the network between this host and every node, on every link and in both directions.
 
         Raises Failed if one of the cluster's ports is already in use on this host.
         """
         secret = os.urandom(16)
-        body = {**self._request_body(plan.addresses, guests), "probe": secret.hex()}
+        body = {**self._request_body(plan.addresses), "probe": secret.hex()}
         members = [
             (int(link), ip)
             for node in plan.nodes
@@ -182,10 +199,15 @@ class JoinAttempt:
             if (ip := addresses.resolve_address(address, plan.ip_version)) is not None
         ]
         with answer_probes(plan.ports, secret, members):
-            rows = self._remote.post("/join/measure", body)["probes"]
-        return rows, findings.judge_network(rows, len(plan.nodes) + 1, plan.addresses, interfaces.list_addresses())
+            reply = self._remote.post("/join/measure", body)
+        rows, too_slow = reply["probes"], reply.get("too_slow")
+        problems = findings.judge_network(rows, len(plan.nodes) + 1, plan.addresses, interfaces.list_addresses())
+        if too_slow:
+            problems = [one for one in problems if one["code"] != "link_slow"]
+            problems.append(findings.timeout_problem(too_slow["text"], too_slow["remedy"]))
+        return rows, problems
 
-    def run(self, plan: JoinPlan, guests: tuple[int, ...]) -> Started:
+    def run(self, plan: JoinPlan) -> Started:
         """Join the cluster. If a step fails, roll everything back and raise its error.
 
         If the cluster has already given this host its vote, the host stays a member instead. Raises Failed if the
@@ -194,7 +216,7 @@ class JoinAttempt:
         was_running = service.responding_pid(self._paths) is not None
         done = guard.clean_up_if_killed(lambda: self._roll_back(was_running, stopped=was_running))
         try:
-            started = self._join(plan, guests, was_running)
+            started = self._join(plan, was_running)
         except BaseException as error:
             stays = self._roll_back(was_running, self._stopped)
             done()
@@ -215,15 +237,17 @@ class JoinAttempt:
 
     # -- steps -----------------------------------------------------------------------------------------------
 
-    def _join(self, plan: JoinPlan, guests: tuple[int, ...], was_running: bool) -> Started:
+    def _join(self, plan: JoinPlan, was_running: bool) -> Started:
         identity = os.urandom(authkey.IDENTITY)
-        body = self._request_body(plan.addresses, guests)
+        body = self._request_body(plan.addresses)
         body |= {"identity": authkey.public_half(identity).hex(), "force": self._request.force, "ticket": self._ticket}
         joined = self._request_admission({**body, "by": audit.describe_user()})
         self._report(f"admitted to cluster {plan.cluster} as node {joined['nodeid']}")
         if was_running:
             self._stopped = True
             service.stop(self._paths)
+        if read_belongings(self._paths, create.node_names(self._paths)) != self._request.own:
+            raise Failed("this host's guests or storages have changed since the checks", "run the command again")
         self._swap.move_old_files()
         self._write(joined, identity)
         started = service.start(self._paths)
@@ -244,7 +268,7 @@ class JoinAttempt:
                     reported = True
                 deadline.sleep(_RETRY)
 
-    def _request_body(self, links: Mapping[int, str], guests: tuple[int, ...]) -> dict[str, Any]:
+    def _request_body(self, links: Mapping[int, str]) -> dict[str, Any]:
         request = self._request
         return {
             "secret": request.secret,
@@ -253,8 +277,9 @@ class JoinAttempt:
             "nodeid": request.nodeid,
             "version": __version__,
             "skew": self._skew,
-            "guests": list(guests),
+            **({"belongings": request.own.describe()} if self._accepts_belongings else {}),
             **({"code": request.code} if request.code else {}),
+            **({"site": request.site} if request.site else {}),
             **({"level": LEVEL} if self._reports_level else {}),
         }
 
@@ -292,6 +317,9 @@ class JoinAttempt:
                 client, deadline, lambda status: status["store"]["writable"], "had not received the cluster's files"
             )
             self._report("received the cluster's files")
+            if (own := self._request.own).guests:
+                write_guests(client, self._request.name, own)
+                self._report(f"added {label_list('guest', list(own.guests))} to the cluster")
             self._swap.mark_vote_requested()
             self._request_vote(client, deadline)
             self._report("this host is a member and its vote counts")

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from clusterd.admin import authority_clients, create, own_certificate, removal
+from clusterd.admin.belongings import read_belongings
 from clusterd.admin.importing import progress
 from clusterd.admin.processes import service
 from clusterd.admin.report import Changes, Recorder, Report
@@ -39,9 +40,18 @@ from clusterd.config.version import increment_version
 from clusterd.host import disk_probe
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal, ssh_keys
-from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER, OLD_JOIN_FAILURES, WEB_FOLDER
+from clusterd.paths import (
+    JOIN_PASSWORD,
+    JOIN_TOKENS,
+    JOINING_FOLDER,
+    LEAVING_FOLDER,
+    OLD_JOIN_FAILURES,
+    WEB_FOLDER,
+    closing_paths,
+)
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first, suggest_waking
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from transport.core import SilentLog
 from transport.errors import WireError
@@ -188,7 +198,14 @@ def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone
                     raise NoQuorum(
                         f"the cluster cannot be changed from here: {status['quorum']['reason']}", _ALONE_HINT
                     )
-                _check_guests(client, name, force, alone)
+                waking = "" if alone else suggest_waking(status["nodes"])
+                if waking and not any(node["votes"] for node in status["nodes"] if not node["local"]):
+                    raise Conflict(f"{name} is the last node with a vote, so it cannot leave", waking)
+                if len(config.transport.nodes) > 1:  # the only node leaves no guest behind
+                    _check_guests(client, name, force, alone)
+                elif not (force or alone) and (protected := read_belongings(paths, [name]).protected):
+                    commands = join_first([f"`clusterctl guest unprotect {number}`" for number in protected])
+                    raise Conflict("leaving would pause or kill the protected guests", f"run {commands}")
             if not alone and len(config.transport.nodes) > 1 and client.quorum()["quorate"]:
                 for sentence in authority_clients.find_affected(client, name):
                     report.warn(sentence)
@@ -327,9 +344,11 @@ def _forget_secrets(client: Client) -> None:
 
     The key with which that cluster authenticates to its arbiter is deleted too. Otherwise, a new cluster of the same
     name could use the key to replace the former cluster's key on the arbiter.
+    The host's sleep or maintenance ends too, or it would accept no guest.
     """
     secrets = JOIN_PASSWORD, JOIN_TOKENS, WEB_FOLDER, DEVICE_CREDENTIALS
-    for path in (*secrets, OLD_JOIN_FAILURES, JOINING_FOLDER, LEAVING_FOLDER):
+    closing = closing_paths(client.status()["node"]["name"])
+    for path in (*secrets, *closing, OLD_JOIN_FAILURES, JOINING_FOLDER, LEAVING_FOLDER):
         with contextlib.suppress(NotFound):
             client.remove(path, recursive=True)
 

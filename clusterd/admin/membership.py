@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from typing import NamedTuple, NotRequired, TypedDict
 
@@ -22,6 +23,7 @@ class NodeOptions(NamedTuple):
     links: Mapping[int, LinkAddress] = {}
     nodeid: int | None = None
     votes: int | None = None
+    site: str | None = None
 
     def check(self) -> None:
         """Raise UsageError if a number is too large for the protocol."""
@@ -56,7 +58,7 @@ def check_not_removed(client: Client, config: ClusterConfig) -> None:
 def describe_member(config: ClusterConfig, options: NodeOptions, dry_run: bool) -> Membership:
     """Return the result of `create` or `join` for a host that is already in the cluster.
 
-    Raises Conflict if the options specify a different address, node id or number of votes.
+    Raises Conflict if the options specify a different address, node id, site or number of votes.
     """
     _check_options(config, options)
     me = config.transport.nodes[config.me]
@@ -84,5 +86,8 @@ def _check_options(config: ClusterConfig, options: NodeOptions) -> None:
     if options.votes not in (None, me.votes):
         hint = f"run `clusterctl node set {me.name} --votes {options.votes}`"
         raise Conflict(f"{already}, with {plural(me.votes, 'vote')}", hint)
+    if options.site not in (None, me.site):
+        hint = f"run `clusterctl node set {me.name} --site {shlex.quote(options.site or '')}`"
+        raise Conflict(f"{already}, {f'at site {me.site}' if me.site else 'without a site'}", hint)
     if options.nodeid not in (None, me.id):
         raise Conflict(f"{already}, with the id {me.id}", "omit --nodeid")

@@ -34,6 +34,11 @@ def cluster_name(text: str) -> str:
     return _name(text, MAX_CLUSTER_NAME, "a cluster's name")
 
 
+def site_name(text: str) -> str:
+    """Return a site's name unchanged; "" stands for none. Raises ValueError if it is invalid."""
+    return text and _name(text, MAX_NODE_NAME, "a site's name")
+
+
 def _name(text: str, most: int, what: str) -> str:
     if not _NAME.fullmatch(text):
         raise ValueError(

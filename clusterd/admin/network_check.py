@@ -16,7 +16,7 @@ from clusterd.host import interfaces
 from clusterd.host.deadlines import look_up
 from clusterd.host.resolver import missing_interface
 from clusterd.netcheck import findings, one_time_code, standalone
-from clusterd.text import join_names, plural
+from clusterd.text import is_asleep, join_names, plural, suggest_waking
 from transport.ids import FIRST_PORT, MAX_LINKS
 from transport.link.events import format_address
 from transport.probe.prober import MAX_SECONDS
@@ -63,17 +63,17 @@ class NetworkVerdict(TypedDict):
 
 
 def measure_members(client: Client, seconds: float) -> NetworkVerdict:
-    """Measure the network paths from this node to all other nodes.
+    """Measure the network paths from this node to all other nodes that do not sleep.
 
     seconds: how long to measure each path.
-    Raises Failed if there are no other nodes.
+    Raises Failed if there are no such nodes.
     """
     try:
         if removed := client.status()["cluster"].get("removed"):
             text = f"{removed['by']} removed this node from the cluster, so the other nodes do not respond"
             raise Failed(text, "run `clusterctl leave`, then `clusterctl join`")
         rows = client.probe_members(_check_duration(seconds))["probes"]
-        nodes, own = len(client.nodes()["nodes"]), _own_addresses(client)
+        nodes, own = client.nodes()["nodes"], _own_addresses(client)
     except NoDaemon as error:
         if error.reason == "not_started":
             error.add_note(f"To measure without a cluster, run {_LISTEN_THERE} on the other host")
@@ -81,7 +81,10 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
     if not rows:
         text = "this cluster has no other nodes"
         raise Failed(text, f"to measure the network to a new host, run {_LISTEN_THERE} on it")
-    return _judge(rows, nodes, own)
+    asleep = {node["name"] for node in nodes if is_asleep(node)}
+    if not (rows := [row for row in rows if row["name"] not in asleep]):
+        raise Failed("all other nodes sleep", suggest_waking(nodes))
+    return _judge(rows, len(nodes), own)
 
 
 def measure_host(client: Client | None, addresses: Sequence[str], code: str, seconds: float) -> NetworkVerdict:

@@ -101,7 +101,7 @@ def _plan(
     if same := discovery.warn_of_same_name(name, {one.address for one in links.values()}):
         report.warn(f"{same}; choose another name, or change it later with `clusterctl rename`")
     nodeid = (options.nodeid or 1) if standalone is None else standalone.me
-    return NewCluster(name, node, links, nodeid, options.votes or 1)
+    return NewCluster(name, node, links, nodeid, options.votes or 1, site=options.site or "")
 
 
 def _complete(

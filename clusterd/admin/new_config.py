@@ -25,6 +25,7 @@ class NewCluster:
     nodeid: int = 1
     votes: int = 1
     password: str = ""
+    site: str = ""
 
 
 def create_config(new: NewCluster, identity: bytes, version: int = 1) -> bytes:
@@ -40,6 +41,7 @@ def create_config(new: NewCluster, identity: bytes, version: int = 1) -> bytes:
         "nodeid": str(new.nodeid),
         "quorum_votes": str(new.votes),
         **{f"ring{link}_addr": one.address for link, one in links},
+        **({"site": new.site} if new.site else {}),
     }
     interfaces = [_section("interface", _interface(link, one)) for link, one in links]
     totem = {

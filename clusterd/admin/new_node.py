@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from clusterd.admin import create, https_client, join, names, storages
-from clusterd.admin.guests import check_no_pmxcfs_guests, find_guests
+from clusterd.admin.belongings import Belongings, read_belongings
+from clusterd.admin.guests import check_no_pmxcfs_guests
 from clusterd.admin.join_info import JoinInfo
 from clusterd.admin.membership import Membership, NodeOptions, check_not_removed, describe_member
 from clusterd.admin.processes import service
@@ -48,7 +49,7 @@ def join_cluster(
 
     If this host is already in that cluster, the result's field `changed` is empty.
 
-    force: join despite local guests, clock differences or a poor network.
+    force: join despite clock differences, a poor network, or clashes that no running guest would notice.
     Raises Conflict if this host is in another cluster.
     Raises Failed if the checks find problems. The error lists all of them.
     Errors from JoinAttempt are passed on.
@@ -65,28 +66,30 @@ def join_cluster(
         if (present := create.cluster_config(paths)) is not None:
             return _check_membership(paths, present, member, options, dry_run)
     check_no_pmxcfs_guests(paths)
-    guests, others = find_guests(paths, create.node_names(paths))
+    own = read_belongings(paths, create.node_names(paths))
     port, recorder = https_client.find_port(member.address, member.port), Recorder(report)
     remote = https_client.HttpsClient(member.address, port, _choose_trust(member, secret, questions))
     votes = 1 if options.votes is None else options.votes
-    request = join.JoinRequest(name, options.links, secret, options.nodeid, votes, force, code)
+    request = join.JoinRequest(
+        name, options.links, secret, options.nodeid, votes, force, code, own=own, site=options.site or ""
+    )
     attempt = join.JoinAttempt(paths, swap, remote, request, recorder)
     recorder(f"{member.address} is a member of cluster {attempt.contact_member()} and has the expected certificate")
     try:
-        plan = attempt.check(guests)
+        plan = attempt.check()
     except Denied as error:
         if error.details.get("reason") != "code_required":
             raise
         request.code = questions.get_code(error)
-        plan = attempt.check(guests)
-    _report_plan(name, plan, others, recorder)
-    _report_network(*attempt.measure_network(plan, guests), force, recorder)
+        plan = attempt.check()
+    _report_plan(name, plan, own, recorder)
+    _report_network(*attempt.measure_network(plan), force, recorder)
     for obstacle in service.find_obstacles(paths):
         recorder.warn(obstacle)
     pid = None
     if not dry_run:
-        pid = attempt.run(plan, guests).pid
-        storages.allow_configured(paths, recorder, recorder.warn)
+        pid = attempt.run(plan).pid
+        storages.allow_configured(paths, recorder, recorder.warn, skipped=own.storages)
         service.wait_for_companions(paths)
     return {
         "cluster": plan.cluster,
@@ -111,7 +114,7 @@ def _choose_trust(member: JoinInfo, secret: str, questions: JoinQuestions) -> ht
     return lambda found: questions.trust_fingerprint(member, found)
 
 
-def _report_plan(name: str, plan: join.JoinPlan, old_guests: tuple[str, ...], report: Report) -> None:
+def _report_plan(name: str, plan: join.JoinPlan, own: Belongings, report: Report) -> None:
     """Report the outcome of the checks that precede a join. Raises Failed if they found problems."""
     for warning in plan.warnings:
         report.warn(warning)
@@ -119,8 +122,10 @@ def _report_plan(name: str, plan: join.JoinPlan, old_guests: tuple[str, ...], re
         raise Failed("; ".join(plan.problems), "nothing was changed", problems=plan.problems)
     addresses = ", ".join(f"link {link}: {address}" for link, address in sorted(plan.addresses.items()))
     report(f"{name} can join as node {plan.nodeid} ({addresses})")
-    if old_guests:
-        guests = f"guests from a former cluster: {join_first(old_guests)}"
+    if own.left:
+        report.warn(f"these files will be quarantined, and no longer apply to the guests: {join_first(own.left)}")
+    if own.others:
+        guests = f"guests from a former cluster: {join_first(own.others)}"
         report(f"this host's old files will be quarantined, including {guests}")
 
 

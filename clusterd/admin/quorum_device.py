@@ -32,7 +32,7 @@ from clusterd.host.waiting import Deadline
 from clusterd.jobs import arbiter_enrollment
 from clusterd.jobs.arbiter_key import node_keys, read_credentials, renew_key, write_credentials
 from clusterd.jobs.config_edit import change_config, change_device_votes, check_node_change, read_draft
-from clusterd.text import join_names
+from clusterd.text import join_names, suggest_waking
 from quorum.device.credentials import FORMER_PATH, PATH, DeviceCredentials
 from quorum.device.types import DEFAULT_PORT
 
@@ -93,7 +93,9 @@ def check_nodes(client: Client, status: Status) -> None:
         raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}")
     if away := [node["name"] for node in status["nodes"] if not node["online"]]:
         hint = f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are gone for good with `node remove`"
-        raise Conflict(f"all nodes must be online, but {_are(away, 'offline')}", hint)
+        raise Conflict(
+            f"all nodes must be online, but {_are(away, 'offline')}", suggest_waking(status["nodes"]) or hint
+        )
     old = [node["name"] for node in status["nodes"] if _level(client, node["name"]) < DEVICE_LEVEL]
     if old:
         raise Conflict(f"{_are(old, 'running a version')} without support for arbiters", "run clusterctl update status")

@@ -1,4 +1,4 @@
-"""Explains which failures of one or two nodes the cluster would survive, as predicted by quorum/what_if.py."""
+"""Explains which failures of a site, or of one or two nodes, the cluster would survive (quorum/what_if.py)."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, TypedDict
 from clusterd.admin.active_config import load_active_config
 from clusterd.client import Client, Failed
 from clusterd.health.device_summary import missing_vote
-from clusterd.health.may_fail import describe_obstacle, describe_tolerance
+from clusterd.health.may_fail import describe_obstacle, describe_sites, describe_tolerance, online_sites
 from clusterd.health.verdict import cluster_state
-from clusterd.text import join_names, number_word, plural, printable
+from clusterd.text import is_asleep, is_missing, join_names, number_word, plural, printable
 from quorum.options import QuorumOptions
 from quorum.what_if import Outcome, QuorumForecast, VoterKind
 
@@ -69,8 +69,12 @@ class QuorumReport:
         """The reason why the daemon tolerates fewer failures than the votes do; "" if it does not."""
         if self.obstacle:
             self.may_fail = self.in_turn = min(self.may_fail, status["tolerance"]["count"])
-        self.offline = [node["id"] for node in status["nodes"] if not node["online"]]
+        self.offline = [node["id"] for node in status["nodes"] if is_missing(node)]
         self.removed = status["cluster"].get("removed")
+        anywhere = [node["id"] for node in status["nodes"] if node["online"] and not node.get("site")]
+        sites = online_sites(status) if describe_sites(status) else {}
+        self.sites = {name: sorted(nodes + anywhere) for name, nodes in sites.items()}
+        """The members that may be lost with each site; empty if there is no prediction for sites."""
 
     # -- as data ---------------------------------------------------------------------------------------------
 
@@ -97,6 +101,10 @@ class QuorumReport:
             "nodes": nodes,
             "arbiter": {"quorate_without": self.survives([ARBITER])} if quorate and self.has_arbiter else None,
             "pairs": pairs if quorate else [],
+            "sites": [
+                {"name": name, "nodes": lost, "quorate_without": self.survives(lost)}
+                for name, lost in self.sites.items()
+            ],
             "split": self._split(),
             "options": self.describe_options(),
             "notes": self.notes(),
@@ -117,6 +125,8 @@ class QuorumReport:
 
     def survives(self, lost: Sequence[int]) -> bool:
         """Return True if the cluster keeps working after losing these nodes. `lost` may include ARBITER."""
+        if site := next((name for name, nodes in self.sites.items() if nodes == sorted(lost)), None):
+            return site in self.status["may_fail"].get("sites", ())
         if not set(self.outlook.members) - set(lost) or not self.after_loss(lost).quorate:
             return False
         if not self.obstacle:
@@ -192,6 +202,18 @@ class QuorumReport:
                 f"{self._names(self.offline)} {are} offline; with all nodes online, {number_word(total)} could fail."
             )
         return lines
+
+    def site_rows(self) -> list[tuple[str, list[int]]]:
+        """Return the failures of sites in the form of `rows`, except one that would leave no member."""
+        rows = [(f"site {printable(name)}", lost) for name, lost in self.sites.items()]
+        return [row for row in rows if len(row[1]) < len(self.outlook.members)][:_MAX_ROWS]
+
+    def sites_text(self) -> str:
+        """Return the sentences about which site may fail, or "" if there is no prediction for sites."""
+        counts_on_arbiter = self.has_arbiter and any(map(self.survives, self.sites.values()))
+        return (
+            printable(describe_sites(self.status)) + " This assumes that the arbiter is elsewhere." * counts_on_arbiter
+        )
 
     def rows(self) -> list[tuple[str, list[int]]]:
         """Return the failure scenarios to display, each as (description, failed nodes).
@@ -291,7 +313,9 @@ class QuorumReport:
             return notes
         if not self.outlook.fits:
             notes.append("the votes alone do not explain the current state, so these predictions may be wrong")
-        if listed == 1:
+        if asleep := [node["id"] for node in self.status["nodes"] if is_asleep(node)]:
+            notes.append(f"sleeping nodes have no vote until they wake: {self._names(asleep)}")
+        elif listed == 1:
             notes.append("a single node has no failover; high availability requires three nodes, or two and an arbiter")
         elif listed == 2 and not options.device and not options.two_node:
             more = "to set one up, see clusterctl arbiter setup --help"

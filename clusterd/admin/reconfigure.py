@@ -29,7 +29,7 @@ from clusterd.host.interfaces import InterfaceAddress
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import config_edit
 from clusterd.jobs.config_edit import Reconfigured
-from clusterd.text import join_first, plural
+from clusterd.text import join_first, plural, suggest_waking
 from transport.errors import BadArgument
 
 if TYPE_CHECKING:
@@ -122,12 +122,21 @@ def set_address(
     return apply_change(client, edit, dry_run, report, f"{found['name']} uses {ip} on link {link}")
 
 
+def set_site(client: Client, node: str, site: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
+    """Change a node's site, or remove it if `site` is empty."""
+    found = find_node(client, node)
+    done = f"{found['name']} is at site {site}" if site else f"{found['name']} has no site"
+    return apply_change(client, partial(amend.set_site, node=found["id"], site=site), dry_run, report, done)
+
+
 def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: ChangeReport) -> Reconfigured:
     """Change a node's number of votes, one vote at a time.
 
     Return the result of the last step. A dry run returns the result of the first step.
     """
     found = find_node(client, node)
+    if found.get("mode") == "sleeping":  # a vote for a node that is off could cost the quorum
+        raise Conflict(f"{found['name']} sleeps", f"run `clusterctl node wake {found['name']}` first")
     present, results = config_edit.configured_votes(client, found["id"]), list[Reconfigured]()
 
     def describe(count: int) -> str:
@@ -300,7 +309,8 @@ def _check_offline_nodes(client: Client, change: ConfigChange) -> None:
         lost = [node["name"] for node in nodes if not node["online"] and node["id"] not in reachable]
         if lost:
             text = f"offline nodes could not reconnect, because every address they know would change: {', '.join(lost)}"
-            raise Conflict(text, "start or remove these nodes first, or edit corosync.conf and copy it to them")
+            hint = "start or remove these nodes first, or edit corosync.conf and copy it to them"
+            raise Conflict(text, suggest_waking(node for node in nodes if node["name"] in lost) or hint)
 
 
 def _edit_link(draft: ConfigDraft, link: int, addresses: Mapping[int, str], keys: Mapping[str, str]) -> None:

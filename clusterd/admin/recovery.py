@@ -80,7 +80,7 @@ def _recover_cluster(client: Client, operator: Operator, dry_run: bool) -> Outco
         text = "this node has left the others because of its disk, so there is nothing to recover from here"
         raise Failed(text, f"nothing was changed; {regain_quorum(status)}")
     plan = client.recovery()
-    situation = "\n".join(describe_situation(plan, dry_run))
+    situation = "\n".join(describe_situation(plan, dry_run, status["nodes"]))
     if dry_run or not plan["needed"]:
         return Outcome(plan, situation)
     operator.note(situation)

@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import textwrap
 import time
-from collections.abc import Iterable, Iterator, Sized
+from collections.abc import Iterable, Iterator, Sequence, Sized
 from typing import TYPE_CHECKING
 
-from clusterd.text import join_names, plural, printable
+from clusterd.text import is_asleep, join_names, plural, printable, suggest_waking
 
 if TYPE_CHECKING:
     from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery
+    from clusterd.control.responses.status import Node
     from clusterd.state.damage import Damage
 
 _WIDTH = 79
 _NOTHING = "There is nothing to recover: a majority of the nodes is online and synced."
 
 
-def describe_situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
-    """Yield the lines shown before the confirmation: nodes, possible losses and the plan."""
+def describe_situation(seen: Recovery, dry_run: bool, nodes: Sequence[Node] = ()) -> Iterator[str]:
+    """Yield the lines shown before the confirmation: nodes, possible losses and the plan.
+
+    nodes: the configured nodes, to name those that sleep.
+    """
     if not seen["needed"]:
         yield _NOTHING
         return
@@ -27,16 +31,16 @@ def describe_situation(seen: Recovery, dry_run: bool) -> Iterator[str]:
     if seen["reason"]:
         yield from _wrapped(f"{seen['reason'][0].upper()}{seen['reason'][1:]}.")
     if seen["removed"]:
-        nodes = _joined([f"node {node}" for node in seen["removed"]])
+        gone = _joined([f"node {node}" for node in seen["removed"]])
         counts = "was removed but still counts" if len(seen["removed"]) == 1 else "were removed but still count"
-        yield from _wrapped(f"{nodes[0].upper()}{nodes[1:]} {counts} toward the majority that must hold the files.")
+        yield from _wrapped(f"{gone[0].upper()}{gone[1:]} {counts} toward the majority that must hold the files.")
     yield ""
     for missing in seen["missing"]:
         yield from _wrapped(_missing(missing), "  missing  ", " " * 11)
     for copy in seen["copies"]:
         yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
     yield ""
-    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen))):
+    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen), _sleepers(nodes))):
         yield from _wrapped(paragraph)
         yield ""
     if obstacle := printable(find_obstacle(seen)):
@@ -63,6 +67,14 @@ def find_obstacle(plan: Recovery) -> str:
         names = join_names(alive, limit=len(alive))
         return f"{names} still {verb} on the network: switch {pronoun} off, or reconnect {pronoun}"
     return plan["refused"] or ""
+
+
+def _sleepers(nodes: Sequence[Node]) -> str:
+    """Warn that the recovery removes sleeping nodes like lost ones."""
+    names = [node["name"] for node in nodes if is_asleep(node)]
+    sleep, them = ("sleeps", "it") if len(names) == 1 else ("sleep", "them")
+    text = f"{_joined(names)} only {sleep}, but would be removed too." if names else ""
+    return text and f"{text} To keep {them}, {printable(suggest_waking(nodes))}."
 
 
 def _missing(missing: Missing) -> str:

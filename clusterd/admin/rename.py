@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Collection, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
@@ -15,7 +16,16 @@ from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed
 from clusterd.config import amend
 from clusterd.jobs import certificate_renewal
 from clusterd.jobs.config_edit import Reconfigured
-from clusterd.paths import PRIVATE_FOLDER, RENAMING, certificate_path, key_path, node_folder
+from clusterd.paths import (
+    PLACEMENT_RULES,
+    PRIVATE_FOLDER,
+    RENAMING,
+    REPLICATION_JOBS,
+    STORAGES,
+    certificate_path,
+    key_path,
+    node_folder,
+)
 
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry
@@ -59,6 +69,7 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
         recorder(f"{node_folder(old)} would be moved to {node_folder(new)}")
     else:
         with _hint_after_ctrl_c(old, new):
+            _replace_mentions(client, old, new, recorder)
             _move_files(client, old, new, recorder)
             client.remove(RENAMING)
         for certificate in certificate_renewal.renew_certificates(client):
@@ -133,6 +144,21 @@ def _list_entries(client: Client, node: str) -> list[Entry]:
         return client.ls(node_folder(node), recursive=True)["entries"]
     except NotFound:
         return []
+
+
+def _replace_mentions(client: Client, old: str, new: str, report: Report) -> None:
+    """Replace the node's name in storages, replication jobs and the placement rules of guests."""
+    keys = {STORAGES: rb"nodes", REPLICATION_JOBS: rb"source|target"}
+    with contextlib.suppress(NotFound):
+        keys |= {one["path"]: rb"nodes:" for one in client.ls(PLACEMENT_RULES)["entries"] if one["type"] == "file"}
+    name = re.compile(rb"(?<![^\s,])%b(?![^\s,])" % re.escape(old.encode()))
+    for path, key in keys.items():
+        for file in client.files([path], linearizable=True)["files"]:
+            lines = re.compile(rb"^([ \t]*(?:%b))([ \t].*)" % key, re.MULTILINE)
+            data = lines.sub(lambda line: line[1] + name.sub(new.encode(), line[2]), file["data"])
+            if data != file["data"]:
+                client.transaction([{"op": "put", "path": path, "data": data, "revision": file["revision"]}])
+                report(f"replaced the name in {path}")
 
 
 def _move_files(client: Client, old: str, new: str, report: Report) -> None:

@@ -1,23 +1,25 @@
 """Restarts this node's services once the other nodes can keep quorum without it.
 
-A lock ensures that only one node restarts at a time. However, the lock is released as soon as the daemon stops, before
-the node has rejoined. After taking the lock, a node therefore also waits until enough other nodes are up to date to
-form a quorum.
+Nodes queue for the lease LOCK, which ends as soon as its holder's daemon stops. The holder therefore also takes the
+lock directory RESTARTING, which outlives the daemon and expires by itself. It releases that when it can write again.
+Nodes of version 0.3 know only the lease.
 """
 
 from __future__ import annotations
 
 import math
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
+from cfs.tree.locks import LOCK_DIRECTORY, LOCK_TIMEOUT
 from clusterd.admin.active_config import load_active_config
 from clusterd.admin.processes import service
-from clusterd.client import Client, Conflict, Failed, NoQuorum, Timeout, UsageError
+from clusterd.client import Client, ClientError, Conflict, Failed, LimitExceeded, NoQuorum, Timeout, UsageError
 from clusterd.health.may_fail import describe_obstacle
 from clusterd.health.verdict import cluster_state
-from clusterd.host import disk_probe
-from clusterd.host.waiting import Deadline
+from clusterd.host import disk_probe, extensions
+from clusterd.host.waiting import Deadline, wait_until
+from clusterd.text import is_missing
 from quorum.what_if import QuorumForecast
 
 if TYPE_CHECKING:
@@ -27,6 +29,10 @@ if TYPE_CHECKING:
     from quorum.options import QuorumOptions
 
 LOCK = "restart"
+RESTARTING = f"{LOCK_DIRECTORY}/clusterd-restart"
+RETURN_TIMEOUT = 60.0
+"""Seconds to wait for the restarted node to accept writes."""
+_ANYWAY = "see `clusterctl status`; to restart anyway, run `clusterctl stop` and `clusterctl start`"
 _INTERVAL = 0.5  # seconds between two checks of the other nodes
 _DLM_GROUP = "dlm:controld"
 _NOT_WORTH_WAITING = ("votes", "no_writes", "level", "foreign_arbiter", "arbiter_unknown")
@@ -43,11 +49,23 @@ def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> Dae
     with ExitStack() as held:
         _check_dlm(client)
         _check_disk(client, paths)
-        _wait_for_turn(client, held, Deadline(timeout))
+        locked = _wait_for_turn(client, held, Deadline(timeout))
         _check_dlm(client)  # the wait may have taken hours
         _check_disk(client, paths)
+        service.restart_mount(paths)  # first, so that the new version keeps writers waiting
+        for planned_restart in extensions.load_all("restarts").values():
+            held.enter_context(planned_restart(client, paths))
         started = service.restart(paths)
-    return {"pid": started.pid, "systemd": started.systemd, "changed": [f"clusterd was restarted, pid {started.pid}"]}
+        text = f"clusterd was restarted, pid {started.pid}"
+        if locked and not wait_until(lambda: _is_writable(client), RETURN_TIMEOUT, _INTERVAL / 5):
+            text += f", but accepts no writes after {RETURN_TIMEOUT:.0f} s: run clusterctl status"
+    return {"pid": started.pid, "systemd": started.systemd, "changed": [text]}
+
+
+def _is_writable(client: Client) -> bool:
+    with suppress(ClientError):
+        return client.status()["store"]["writable"]
+    return False
 
 
 def _check_dlm(client: Client) -> None:
@@ -75,34 +93,75 @@ def _check_disk(client: Client, paths: NodePaths) -> None:
         raise Conflict(f"{text} ({error.message}); nothing was changed", hint) from None
 
 
-def _wait_for_turn(client: Client, held: ExitStack, deadline: Deadline) -> None:
-    """Take the restart lock, and wait until the other nodes can keep quorum without this node.
+def _wait_for_turn(client: Client, held: ExitStack, deadline: Deadline) -> bool:
+    """Take the restart locks once no other node is restarting, and the others can keep quorum without this node.
 
-    Return immediately if this node is not quorate.
+    Return False, without the locks, if this node is not quorate. If the reason may be another node's restart, wait for
+    that first.
 
-    held: an ExitStack that holds the lock until the daemon stops.
+    held: an ExitStack that releases the locks.
     Raises Timeout if the deadline passes.
     """
-    while _has_quorum(status := client.status()):
+    while True:
+        expiry = Deadline(LOCK_TIMEOUT)  # without quorum, nobody deletes an expired lock
+        while not _has_quorum(status := client.status()):
+            if not (other := _describe_restart(client, status)) or not expiry.left:
+                return False
+            _pause(deadline, other)
         left = None if math.isinf(deadline.left) else max(0.001, deadline.left)
         lease = client.lease(LOCK, text="clusterctl node restart", wait=left)
         try:
-            held.enter_context(lease)
+            with ExitStack() as attempt:
+                attempt.enter_context(lease)
+                while not lease.lost:
+                    if reason := _find_reason_to_wait(client):
+                        _pause(deadline, reason)
+                    else:
+                        _take_lock(client, attempt)
+                        held.push(attempt.pop_all())
+                        return True
         except NoQuorum as error:  # a quorate node whose store is read-only
-            if not deadline.sleep(_INTERVAL):
-                raise Timeout(f"{error.message}; nothing was changed", "run clusterctl status") from None
-            continue
-        while not lease.lost:
-            status = client.status()
-            missing = find_missing(status, load_active_config(client, status["node"]["id"]).quorum)
-            if not missing:
-                return
-            if not deadline.sleep(_INTERVAL):
-                text = f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}"
-                raise Timeout(
-                    f"{text}; nothing was changed",
-                    "see `clusterctl status`; to restart anyway, run `clusterctl stop` and `clusterctl start`",
-                )
+            _pause(deadline, error.message, "run clusterctl status")
+
+
+def _pause(deadline: Deadline, reason: str, hint: str = _ANYWAY) -> None:
+    """Sleep until the next check. Raises Timeout, with the reason for waiting, if the deadline has passed."""
+    if not deadline.sleep(_INTERVAL):
+        raise Timeout(f"{reason}; nothing was changed", hint) from None
+
+
+def _find_reason_to_wait(client: Client) -> str:
+    status = client.status()
+    if other := _describe_restart(client, status):
+        return other
+    missing = find_missing(status, load_active_config(client, status["node"]["id"]).quorum)
+    return f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}" if missing else ""
+
+
+def _describe_restart(client: Client, status: Status) -> str:
+    """Return a phrase such as `n2 is restarting` if another node holds RESTARTING, otherwise ""."""
+    try:
+        holder = client.stat(RESTARTING)["writer"]
+    except ClientError:  # also if the store is not readable, which a restart may repair
+        return ""
+    others = (node for node in status["nodes"] if node["id"] != status["node"]["id"])
+    return next((f"{node['name']} is restarting" for node in others if node["id"] == holder), "")
+
+
+def _take_lock(client: Client, held: ExitStack) -> None:
+    """Take RESTARTING anew, even if an interrupted command has left it, so that it does not expire during the restart.
+
+    A store that is full has no room for the lock. The restart then relies on the lease alone.
+    """
+
+    def release() -> None:
+        with suppress(ClientError):  # it expires
+            client.remove(RESTARTING)
+
+    release()
+    held.callback(release)
+    with suppress(LimitExceeded):
+        client.mkdir(RESTARTING, parents=True)
 
 
 def _has_quorum(status: Status) -> bool:
@@ -115,7 +174,7 @@ def missing_nodes(status: Status) -> list[str]:
     If there is no such node, return any other temporary reason to delay a restart.
     """
     current = set(status["store"]["durable_on"])
-    missing = [f"{node['name']} is offline" for node in status["nodes"] if not node["online"]]
+    missing = [f"{node['name']} is offline" for node in status["nodes"] if is_missing(node)]
     behind = [node["name"] for node in status["nodes"] if node["online"] and node["id"] not in current]
     missing += [f"{name} is not up to date" for name in behind]
     return missing or [describe_obstacle(status)] * _is_worth_waiting(status)

@@ -7,12 +7,13 @@ runs this module as a program.
 from __future__ import annotations
 
 import sqlite3
-from functools import partial
+from collections.abc import Collection
 
 from cfs.io.database import DatabaseDamaged
 from clusterd.admin import create
 from clusterd.admin.report import ReportStep
 from clusterd.client import Client, ClientError, Failed, NoDaemon
+from clusterd.config.section_file import replace_section
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import extensions
 from clusterd.paths import STORAGES
@@ -20,16 +21,26 @@ from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths, node_paths
 
 
-def allow_configured(paths: NodePaths, report: ReportStep, warn: ReportStep, *, only_first: bool = False) -> None:
+def allow_configured(
+    paths: NodePaths, report: ReportStep, warn: ReportStep, *, only_first: bool = False, skipped: Collection[str] = ()
+) -> None:
     """Allow guests on this host to use the storages in storage.cfg, and report each storage.
 
     A failure is reported as a warning, not raised.
 
     only_first: do nothing if this host already has a list of allowed storages.
+    skipped:    the storages that this host had before it joined. Root has already allowed those that it trusts.
     """
+
+    def read() -> tuple[str, str]:
+        text, node = read_storages(paths)
+        for name in skipped:
+            text = replace_section(text, name, None)
+        return text, node
+
     for allow in extensions.load_all("storages").values() if paths.is_default else ():
         try:
-            allow(partial(read_storages, paths), report, warn, only_first)
+            allow(read, report, warn, only_first)
         except (ClientError, OSError) as error:
             reason = error.message if isinstance(error, ClientError) else str(error)
             warn(f"no storages were allowed for guests: {reason}; see `clusterctl storage list`")

@@ -13,7 +13,7 @@ from clusterd.client import Client, NotFound
 from clusterd.health import running_version
 from clusterd.health.running_version import RunningVersion
 from clusterd.health.verdict import cluster_state
-from clusterd.text import join_names
+from clusterd.text import is_asleep, join_names
 from quorum.what_if import QuorumForecast
 
 if TYPE_CHECKING:
@@ -112,6 +112,11 @@ class UpdateReport:
         self._forecast: QuorumForecast | None = None
         if status["quorum"]["quorate"]:
             self._forecast = QuorumForecast(options, cluster_state(status, options), self._names.__getitem__)
+
+    @property
+    def asleep(self) -> set[int]:
+        """The ids of the sleeping nodes."""
+        return {node["id"] for node in self._status["nodes"] if is_asleep(node)}
 
     # -- as data ---------------------------------------------------------------------------------------------
 
@@ -228,6 +233,8 @@ class UpdateReport:
             return [f"Next: wait. Without {name} the cluster would lose quorum, because {join_names(wait)}."]
         install = f"install clusterd {following['install']}, then " if following["install"] else ""
         lines = [f"Next: on {name}, {install}run: {following['command']}"]
+        if any(node["id"] == following["id"] and is_asleep(node) for node in self._status["nodes"]):
+            lines.insert(0, f"{name} sleeps. First run: clusterctl node wake {name}")
         if following["quorate_without"] is False:
             lines.append(f"The cluster has no node to spare: it has no quorum while {name} restarts.")
         return lines

@@ -123,14 +123,21 @@ class Group(Command, click.Group):
     members: maps each subcommand's name to a Group or to `module:function`. A module name that starts with a dot is
              relative to clusterd.cli.
     aliases: maps hidden alternative names to the full name of a command or to `module:function`.
+    topics:  for a group that is too long for one page: maps several names, such as `start, stop`, to a shared summary.
     """
 
     ignore_unknown_options = True  # they belong to the command that follows
 
-    def __init__(self, text: str, members: Mapping[str, str | Group], aliases: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        text: str,
+        members: Mapping[str, str | Group],
+        aliases: Mapping[str, str] | None = None,
+        topics: Mapping[str, str] | None = None,
+    ) -> None:
         super().__init__(None, help=text, no_args_is_help=False)
         self.members = dict(members)
-        self.aliases = dict(aliases or {})
+        self.aliases, self.topics = dict(aliases or {}), dict(topics or {})
 
     def all_members(self) -> Mapping[str, str | Group]:
         return self.members

@@ -8,6 +8,7 @@ from clusterd.admin.failover_report import FailoverReport, explain_failover
 from clusterd.admin.quorum_report import QuorumReport, explain_quorum
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
+from clusterd.text import printable
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
 @command
 def quorum(ui: Terminal) -> None:
-    """Show whether quorum survives the loss of one or two nodes.
+    """Show whether quorum survives the loss of nodes or a site.
 
     The prediction is based on the current votes, active options and online nodes. Exits 0 even without quorum; in
     scripts, use `clusterctl quorum`.
@@ -34,10 +35,10 @@ def quorum_text(report: QuorumReport) -> RenderableType:
     quorate = report.verdict["quorate"]
     head = Text("Quorate: " if quorate else "Not quorate: ", "green" if quorate else "bold red")
     head.append(f"{report.verdict['reason']}.", "default")
-    parts: list[RenderableType] = [head, *map(Text, report.summary())]
+    parts: list[RenderableType] = [head, *map(Text, filter(None, (*report.summary(), report.sites_text())))]
     if quorate and (len(report.outlook.members) > 1 or report.has_arbiter):
         rows = []
-        for description, lost in report.rows():
+        for description, lost in (*report.site_rows(), *report.rows()):
             then = report.after_loss(lost)
             breaker = report.name(then.breaker) if then.breaker else ""
             rows.append((description, then.votes, then.quorum, then.quorate, report.survives(lost), breaker))
@@ -73,6 +74,7 @@ def failover_text(report: FailoverReport) -> RenderableType:
             "When a node fails",
             [(t.meaning, t.seconds, report.setting(t)) for t in report.timeouts()],
         ),
+        *([Text(f"\nToken timeout: {printable(report.reason)}")] if report.reason else []),
         Text("\nWhen a link fails", "bold"),
         render.bullet_list(report.link_lines()),
         Text("\nWhen a node loses its connection or its process is paused", "bold"),

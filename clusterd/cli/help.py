@@ -71,7 +71,11 @@ def page(shown: click.Command) -> str:
         return _join(_bold(SYNOPSIS), _table(rows), f"Details of a command: clusterctl COMMAND --help\n{more}")
     summary, *notes = shown.paragraphs
     if isinstance(shown, Group):
-        rows = [(with_arguments(child), _summary(child)) for child in shown.children()]
+        topics = {
+            word: (f"{shown.words} {words}", text) for words, text in shown.topics.items() for word in words.split(", ")
+        }
+        rows = [topics.get(one.words.split()[-1]) or (with_arguments(one), _summary(one)) for one in shown.children()]
+        rows = list(dict.fromkeys(rows))
         return _join(_bold(summary), _table(rows), *notes, f"For details, run: clusterctl {shown.words} COMMAND --help")
     line = usage(shown) if len(usage(shown)) < _WIDTH - len("clusterctl ") else f"{with_arguments(shown)} [OPTIONS]"
     rows = parameters(one for one in shown.params if not getattr(one, "hidden", False))

@@ -20,9 +20,11 @@ from clusterd.text import (
     format_moment,
     format_since,
     format_size,
+    is_missing,
     plural,
     printable,
 )
+from transport.config import DEFAULT_TOKEN
 
 if TYPE_CHECKING:
     from clusterd.admin.files.history import NamedChange
@@ -54,6 +56,7 @@ def brief_status(answer: Status) -> RenderableType:
     unusual = [
         *_mode(answer),
         *_unconfirmed(answer),
+        *(_token(answer) if answer["ring"].get("token_s") != DEFAULT_TOKEN else ()),
         *_hint(answer),
         *_store_problems(answer["store"]),
         *_removed_voters(answer),
@@ -153,14 +156,10 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
 
 
 def _token(answer: Status) -> list[tuple[str, str]]:
-    """Return a status row with the token timeout and the programs that can fence nodes.
-
-    Return no rows if there is no such program.
-    """
+    """Return a status row with the token timeout and its reason, or no row if an older daemon reports none."""
     token, programs = answer["ring"].get("token_s"), answer["cluster"].get("fencing")
-    if not token or not programs:
-        return []
-    return [("Token timeout", f"{token * 1000:.0f} ms ({printable(' and '.join(programs))} can fence silent nodes)")]
+    reason = f"{' and '.join(programs)} can fence silent nodes" if programs else answer["ring"].get("token_reason")
+    return [("Token timeout", f"{token * 1000:.0f} ms ({printable(reason)})")] if token and reason else []
 
 
 def _hint(answer: Status) -> list[tuple[str, object]]:
@@ -181,8 +180,9 @@ def _unconfirmed(answer: Status) -> list[tuple[str, str]]:
 
 def nodes(rows: list[Node]) -> RenderableType:
     """Return a table of all nodes in the style of `pvecm nodes`, with notes on those that cannot rejoin yet."""
+    site = [("Site", "left")] * any(node.get("site") for node in rows)
     table = new_table(
-        ("Nodeid", "right"), ("Votes", "right"), ("Name", "left"), ("State", "left"), ("Addresses", "left")
+        ("Nodeid", "right"), ("Votes", "right"), ("Name", "left"), *site, ("State", "left"), ("Addresses", "left")
     )
     for node in rows:
         behind = f", {plural(node['lag'], 'message')} behind" if node["lag"] else ""
@@ -190,7 +190,8 @@ def nodes(rows: list[Node]) -> RenderableType:
             str(node["id"]),
             str(node["votes"]),
             f"{node['name']} (local)" if node["local"] else node["name"],
-            Text(f"online{behind}", GOOD) if node["online"] else Text(describe_presence(node), BAD),
+            *[printable(node.get("site") or "-") for _ in site],
+            Text(describe_presence(node) + behind, GOOD if node["online"] else BAD if is_missing(node) else DIM),
             ", ".join(node["addresses"]),
         )
     waiting = [
@@ -231,15 +232,15 @@ def usage(rows: list[dict[str, Any]]) -> Table:
     return table
 
 
-def versions(rows: list[NodeVersion]) -> Table:
-    """Return a table with the version that each node runs or has last reported."""
+def versions(rows: list[NodeVersion], asleep: set[int]) -> Table:
+    """Return a table with the version that each node runs or has last reported. asleep: ids of nodes."""
     columns = (("Running since", "left"), ("Level", "right"), ("Others without it", "left"))
     table = new_table(("Name", "left"), ("State", "left"), ("Version", "left"), *columns)
     for row in rows:
-        quorate = row["quorate_without"]
+        quorate, absent = row["quorate_without"], Text("sleeping") if row["id"] in asleep else Text("offline", BAD)
         table.add_row(
             f"{row['name']} (local)" if row["local"] else row["name"],
-            Text("online", GOOD) if row["online"] else Text("offline", BAD),
+            Text("online", GOOD) if row["online"] else absent,
             printable(" ".join(filter(None, (row["version"] or "-", row["build"])))),
             or_dash(row["since"], lambda then: time.strftime("%Y-%m-%d %H:%M", time.localtime(then))),
             or_dash(row["level"], str),

@@ -53,6 +53,7 @@ COMMANDS: dict[str, str | Group] = {
     "backup": ".cluster.backup:backup",
     "restore": ".cluster.restore:restore",
     "recover": ".cluster.recover:recover",
+    "shutdown": ".cluster.shutdown:shutdown",
     # This host
     "web": ".access.web_link:web",
     "manual": ".manual_pages:write_all",
@@ -71,6 +72,9 @@ COMMANDS: dict[str, str | Group] = {
             "rename": ".config.nodes:rename",
             "set": ".config.nodes:set_",
             "restart": ".cluster.restart:restart",
+            "maintenance": ".cluster.node_maintenance:maintenance",
+            "sleep": ".cluster.sleep:sleep",
+            "wake": ".cluster.sleep:wake",
         },
     ),
     "link": Group(
@@ -171,7 +175,7 @@ COMMANDS: dict[str, str | Group] = {
         """,
         {
             word: f".lab.lab:{word}"
-            for word in ("up", "status", "kill", "stop", "pause", "resume", "start", "cut", "heal", "down")
+            for word in ("up", "status", "kill", "stop", "pause", "resume", "start", "cut", "heal", "delay", "down")
         },
     ),
 }

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses import recovery as recovery_types
     from clusterd.control.responses import status as responses
     from clusterd.control.responses.programs import Programs
+    from clusterd.control.responses.shutdown import ShutdownState
 
 _RETRY = 0.1  # seconds before the second attempt to reconnect; the first is immediate
 _READING = 30.0  # seconds for a search in the history
@@ -160,21 +161,32 @@ class AsyncClient(AsyncCalls):
         arguments = {"members": seen["members"], "revision": seen["revision"], "who": who}
         return cast("recovery_types.Recovered", await self._change("recover", arguments, timeout))
 
+    async def shut_down(self, within: float, timeout: float = CHANGE_TIMEOUT) -> ShutdownState:
+        """Begin to stop all guests, and to power off all hosts within `within` seconds. Needs no quorum."""
+        return cast("ShutdownState", await self._change("shutdown", {"within": within}, timeout))
+
+    def watch_shutdown(self, timeout: float | None = None) -> AsyncGenerator[ShutdownState, None]:
+        """Yield this node's part in a shutdown: now, at each change, and every second while one is in progress.
+
+        Raises Timeout if nothing arrives for `timeout` seconds, or NoDaemon if the daemon exits.
+        """
+        return cast("AsyncGenerator[ShutdownState, None]", self._stream("shutdown_watch", {}, limit=lambda: timeout))
+
     async def verify_store(self, timeout: float = 1200.0) -> responses.Verification:
         """Have the node read its store back from disk, and repair it if it is damaged."""
         return cast("responses.Verification", await self._query("verify_store", {}, timeout))
 
-    async def set_cuts(self, cuts: list[responses.Cut]) -> None:
-        """Simulate network failures on these paths, and restore all others. Requires a daemon started with --lab."""
-        await self._query("lab_cuts", {"cuts": cuts})
+    async def set_cuts(self, cuts: list[responses.Cut], delays: list[responses.Delay] | None = None) -> None:
+        """Cut or delay these paths, and restore all others. Requires a daemon started with --lab."""
+        await self._query("lab_cuts", {"cuts": cuts, "delays": delays} if delays else {"cuts": cuts})
 
     # requests from joining hosts, forwarded by the web service (fields: clusterd/control/requests/joining.py)
 
     async def join_check(self, request: Mapping[str, Any], timeout: float = CHANGE_TIMEOUT) -> cluster.JoinCheck:
         return cast("cluster.JoinCheck", await self._change("join_check", request, timeout))
 
-    async def join_measure(self, request: Mapping[str, Any], timeout: float = CHANGE_TIMEOUT) -> network.Probes:
-        return cast("network.Probes", await self._change("join_measure", request, timeout))
+    async def join_measure(self, request: Mapping[str, Any], timeout: float = CHANGE_TIMEOUT) -> network.JoinProbes:
+        return cast("network.JoinProbes", await self._change("join_measure", request, timeout))
 
     async def join(self, request: Mapping[str, Any], timeout: float = CHANGE_TIMEOUT) -> cluster.Joined:
         return cast("cluster.Joined", await self._change("join", request, timeout))

@@ -5,6 +5,7 @@ program reboots every excluded node, even one that only paused for a second. clu
 default timeouts, so that nodes are fenced no more often than with corosync.
 
 The timeouts are set by an ordinary change to corosync.conf. A `totem.token` set by an administrator is never replaced.
+If the cluster has chosen a longer timeout than corosync's, that one is set, because the network needs it.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections import Counter
 
 from clusterd.config import amend
 from clusterd.config.draft import ConfigDraft
+from clusterd.config.schema import ClusterConfig
 from clusterd.node.node import Node
 from clusterd.server.handlers.node_handlers import NodeHandlers
 from clusterd.text import join_names
@@ -87,7 +89,7 @@ class FencingPrograms:
             config = self._node.active_config.config
             if _has_token(config.flat):
                 return
-            text = amend.next_version(config.text, lambda draft: _add_timeouts(draft, config.flat))
+            text = amend.next_version(config.text, lambda draft: _add_timeouts(draft, config))
             await admin.configure(text, config.config_version, dry_run=False)
         except ClusterError as error:  # no quorum, or another node makes the same change
             if str(error) != self._refusal:
@@ -95,14 +97,23 @@ class FencingPrograms:
                 self._log.info(f"fencing: cannot set totem.token for {names} yet: {error}")
             return
         self._refusal = ""
-        self._handlers.local.log_as_daemon(f"totem.token is {TOKEN_MS} ms now, because {names} can fence nodes")
+        self._handlers.local.log_as_daemon(
+            f"totem.token is {_token_ms(config)} ms now, because {names} can fence nodes"
+        )
 
 
 def _has_token(flat: dict[str, str]) -> bool:
     return flat.get("totem.token", "0") != "0"  # 0 means default
 
 
-def _add_timeouts(draft: ConfigDraft, flat: dict[str, str]) -> None:
-    amend.set_totem(draft, "token", str(TOKEN_MS))
-    if "totem.token_coefficient" not in flat:
+def _token_ms(config: ClusterConfig) -> int:
+    """Return the value for totem.token: corosync's default, unless the timeout would get shorter with it."""
+    coefficient = config.timing.totem.token_coefficient
+    added = max(0, len(config.transport.nodes) - 2) * (COEFFICIENT_MS if coefficient is None else coefficient)
+    return max(TOKEN_MS, round(config.transport.totem.token * 1000) - added)
+
+
+def _add_timeouts(draft: ConfigDraft, config: ClusterConfig) -> None:
+    amend.set_totem(draft, "token", str(_token_ms(config)))
+    if "totem.token_coefficient" not in config.flat:
         amend.set_totem(draft, "token_coefficient", str(COEFFICIENT_MS))

@@ -31,6 +31,7 @@ class NodeEntry(NamedTuple):
     votes: int
     addresses: Mapping[int, str]
     identity: bytes
+    site: str = ""
 
 
 def next_version(text: bytes, change: Edit) -> bytes:
@@ -52,6 +53,16 @@ def add_node(draft: ConfigDraft, node: NodeEntry) -> None:
     addresses = {f"ring{link}_addr": address for link, address in sorted(node.addresses.items())}
     listed = {"identity": node.identity.hex(), "name": node.name, "nodeid": str(node.id)}
     draft.add(nodelist, "node", {**listed, "quorum_votes": str(node.votes), **addresses})
+    if node.site:
+        set_site(draft, node.id, node.site)
+
+
+def set_site(draft: ConfigDraft, node: int, site: str) -> None:
+    """Set the site of a node, or remove it if `site` is empty."""
+    if site:
+        set_node(draft, node, "site", site)
+    else:
+        draft.unset(node_section(draft, node), "site")
 
 
 def remove_node(draft: ConfigDraft, node: int) -> None:
@@ -97,10 +108,17 @@ def make_standalone(draft: ConfigDraft, node: int) -> None:
         if last_value(section, "nodeid") != str(node):
             draft.remove(section)
     set_node(draft, node, "quorum_votes", "1")
+    clear_sleep(draft, node)
     for section in reversed(draft.sections("quorum")):
         draft.remove(section)
     draft.add(draft.root, "quorum", {"provider": "corosync_votequorum"})
     set_totem(draft, "standalone", "yes")
+
+
+def clear_sleep(draft: ConfigDraft, node: int) -> None:
+    """Remove the keys that mark a node as sleeping (sleep_plan.py)."""
+    for key in ("sleep_votes", "sleep_boot", "sleep_macs"):
+        draft.unset(node_section(draft, node), key)
 
 
 def set_node(draft: ConfigDraft, node: int, key: str, text: str) -> None:

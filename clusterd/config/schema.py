@@ -12,7 +12,7 @@ In a configuration that is already active, they are never errors.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TypeVar
 
@@ -38,7 +38,8 @@ from clusterd.config.sections import (
     UidGid,
     Web,
 )
-from clusterd.config.timing import detection_time, link_config, mtu_cap, totem_config
+from clusterd.config.sleep_plan import SleepMark
+from clusterd.config.timing import TimingKeys, detection_time, link_config, mtu_cap, totem_config
 from clusterd.config.typos import TypoCheck
 from quorum.device.options import DeviceOptions
 from quorum.options import QuorumOptions
@@ -57,6 +58,7 @@ class ClusterConfig:
 
     text:       the content of corosync.conf, byte for byte.
     gids:       the Unix groups whose members may change the cluster (docs/reference/guarantees.md, X3).
+    timing:     the keys from which the timeouts in `transport` follow (see `with_chosen_token`).
     flat:       all values by key path, for comparisons. The paths identify nodes by id and interfaces by link.
     detection:  maximum number of seconds from a node's failure until the new membership is formed.
     realtime:   True if the daemon requests SCHED_RR.
@@ -68,6 +70,7 @@ class ClusterConfig:
     device:     the arbiter that casts the votes of the quorum device, or None.
     confirm:    seconds within which all members must confirm this configuration; 0 disables confirmations.
     unknown:    the parts of the text that were not recognized, such as `key NAME` or `section NAME`.
+    sleeping:   the nodes that sleep, are falling asleep, or do not have their votes back yet.
     """
 
     text: bytes
@@ -79,6 +82,7 @@ class ClusterConfig:
     debug: bool
     keyfile: str
     gids: tuple[str, ...]
+    timing: TimingKeys = field(hash=False, repr=False)
     warnings: tuple[str, ...] = ()
     flat: dict[str, str] = field(default_factory=dict, hash=False, repr=False)
     detection: float = 0.0
@@ -91,6 +95,7 @@ class ClusterConfig:
     confirm: int = CONFIRM
     device: DeviceOptions | None = None
     unknown: tuple[str, ...] = ()
+    sleeping: dict[NodeId, SleepMark] = field(default_factory=dict, hash=False)
 
     @property
     def me(self) -> NodeId:
@@ -146,6 +151,18 @@ def load_config(
     ConfigError with all errors.
     """
     return _Loader(text, who, file, accepted, active).load()
+
+
+def with_chosen_token(config: ClusterConfig, seconds: float) -> ClusterConfig:
+    """Return the configuration with the timeouts that follow if the cluster has chosen this token timeout.
+
+    Keys that are set keep their values. If totem.token is set, nothing changes.
+    """
+    totem, links = config.timing.derive(len(config.transport.nodes), seconds)
+    if totem == config.transport.totem:
+        return config
+    transport, quorum = replace(config.transport, totem=totem, links=links), replace(config.quorum, t_excl=totem.token)
+    return replace(config, transport=transport, quorum=quorum, detection=detection_time(totem))
 
 
 class _Loader:
@@ -209,7 +226,7 @@ class _Loader:
         if self.problems or options is None:
             raise self._error()
         listed = {
-            n.nodeid: NodeConfig(n.nodeid, n.name, n.addresses(), n.quorum_votes, n.identity)
+            n.nodeid: NodeConfig(n.nodeid, n.name, n.addresses(), n.quorum_votes, n.identity, n.site)
             for _, n in nodes
             if n.nodeid is not None
         }
@@ -238,6 +255,7 @@ class _Loader:
             debug=logging.debug in ("on", "yes", "trace"),
             keyfile=totem.keyfile,
             gids=tuple(a.gid for a in access if a and a.gid),
+            timing=TimingKeys(totem, {k: interfaces[k][0] if k in interfaces else Interface() for k in used}),
             warnings=tuple(self.warnings.lines(self.file)),
             flat=_flat(self.root),
             detection=detection_time(settings),
@@ -249,6 +267,11 @@ class _Loader:
             standalone=totem.standalone,
             confirm=totem.confirm,
             unknown=tuple(self._typos.unknown),
+            sleeping={
+                n.nodeid: SleepMark(n.sleep_votes, n.sleep_boot, tuple(n.sleep_macs.split()))
+                for _, n in nodes
+                if n.nodeid is not None and n.sleep_votes is not None
+            },
         )
 
     def _error(self) -> ConfigError:

@@ -1,7 +1,7 @@
 """Defines the sections of corosync.conf and their keys (corosync.conf(5)), including clusterd's additions.
 
-clusterd adds the `store` and `web` sections and these keys: `identity` (in node), `confirm` and `standalone` (in
-totem), and `busy_poll` and `firewall` (in system).
+clusterd adds the `store` and `web` sections and these keys: `identity` and `site` (in node), `confirm` and
+`standalone` (in totem), and `busy_poll` and `firewall` (in system).
 
 Each field is named after its key, and is None if the key is not set. A key is unknown if it has no field, and a section
 is unknown if it is not in `SECTIONS`. Times are in milliseconds, except `confirm` (seconds) and `busy_poll`
@@ -170,6 +170,10 @@ class NodeSection(SectionModel):
     name: str = ""
     quorum_votes: U32 = 1
     identity: Identity = b""
+    sleep_votes: U32 | None = None  # clusterd only, like the next two (sleep_plan.py)
+    sleep_boot: str = ""
+    sleep_macs: str = ""
+    site: str = ""  # any text, because earlier versions accepted and ignored this key
     ring0_addr: HostAddress | None = None
     ring1_addr: HostAddress | None = None
     ring2_addr: HostAddress | None = None

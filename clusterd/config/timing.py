@@ -7,6 +7,8 @@ corosync's.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
+
 from clusterd.config.parser import Problem, Section
 from clusterd.config.sections import Interface, Totem
 from transport.config import DEFAULT_TOKEN, LONGEST_PING_INTERVAL, MANY_NODES, LinkConfig, TotemConfig
@@ -47,10 +49,58 @@ _WITHOUT_EFFECT = (
 )
 
 
+@dataclass(frozen=True, slots=True)
+class TimingKeys:
+    """The valid keys of the totem section, and of each link in use."""
+
+    totem: Totem
+    interfaces: dict[int, Interface]
+
+    @property
+    def is_chosen(self) -> bool:
+        """True if the cluster chooses the token timeout, because totem.token is not set."""
+        return not self.totem.token
+
+    def derive(self, nodes: int, chosen: float) -> tuple[TotemConfig, dict[int, LinkConfig]]:
+        """Return the settings of the ring and the links, if the cluster has chosen a token timeout of `chosen` s."""
+        nowhere = Section("")
+        totem = totem_config(self.totem, nowhere, nodes, [], [], round(chosen * 1000))
+        return totem, {link: link_config(link, one, nowhere, totem, nodes, []) for link, one in self.interfaces.items()}
+
+
+@dataclass(frozen=True, slots=True)
+class Shortfall:
+    """Shows that the network is too slow: `what` takes `measured` seconds, and the timeout of this `kind` is shorter.
+
+    token: the value for totem.token that would help, in seconds; None if the cluster could choose a suitable one.
+    """
+
+    what: str
+    measured: float
+    kind: str
+    timeout: float
+    token: float | None
+
+    def __str__(self) -> str:
+        measured, timeout = f"{self.measured * 1000:.0f} ms", f"{self.timeout * 1000:.0f} ms"
+        figures = f"{self.what} takes {measured}, and the {self.kind} timeout is {timeout}"
+        return f"the network is slower than its timeouts: {figures}"
+
+    @property
+    def remedy(self) -> str:
+        """The change of corosync.conf that helps."""
+        if self.token is None:
+            return "remove `token` and `knet_ping_timeout`"
+        return f"set `token: {self.token * 1000:.0f}` and remove `knet_ping_timeout`"
+
+
 def totem_config(
-    totem: Totem, section: Section, nodes: int, problems: list[Problem], warnings: list[Problem]
+    totem: Totem, section: Section, nodes: int, problems: list[Problem], warnings: list[Problem], chosen_ms: int = 0
 ) -> TotemConfig:
-    """Return the ring's timing and window sizes. Append errors to `problems`, and ignored keys to `warnings`."""
+    """Return the ring's timing and window sizes. Append errors to `problems`, and ignored keys to `warnings`.
+
+    chosen_ms: the least token timeout, unless totem.token is set.
+    """
     given = {name: value for name in _MINIMA if (value := getattr(totem, name))}  # 0 means default
     for name, value in given.items():
         what, least = _MINIMA[name]
@@ -72,6 +122,8 @@ def totem_config(
     token = given.get("token", TOKEN_MS)
     if totem.token_coefficient and nodes > 2:
         token += (nodes - 2) * totem.token_coefficient
+    if not totem.token:
+        token = max(token, chosen_ms)
     resends = totem.token_retransmits_before_loss_const
     retransmit = given.get("token_retransmit", max(30, round(token / (resends + 0.2) if resends else token / 6)))
     hold = given.get("hold", token // 8)

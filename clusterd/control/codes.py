@@ -72,3 +72,12 @@ USUAL_HINTS = {
     "exited": "clusterd has exited: start it again",
 }
 """The hints that know nothing of the state. clusterctl replaces them with better ones (clusterd/cli/hints.py)."""
+MAX_LAB_DELAY = 10.0
+"""The longest round trip that `lab delay` can add, in seconds."""
+
+MIN_SHUTDOWN, MAX_SHUTDOWN = 10, 3600
+"""The limits of the seconds that a shutdown of the cluster may take."""
+STOP_RANK_KEY = "clusterd-stop-rank"
+"""The status value with the highest rank of a node's running guests, as a u32. A shutdown stops high ranks first."""
+MAX_STOP_RANK = 0xFFFF_FFFE
+"""The rank of the guests that start last and stop first."""

@@ -41,11 +41,12 @@ from clusterd.compat.ipc.server import IpcServer
 from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
 from clusterd.config.schema import ClusterConfig, NodeSelector
+from clusterd.control.codes import ARBITER, DEFAULT_SOCKET
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.log_kinds import LogKind
 from clusterd.control.responses.files import Quarantined
 from clusterd.control.responses.programs import Programs
-from clusterd.control.responses.status import Cut, Verification
+from clusterd.control.responses.status import Cut, Delay, Verification
 from clusterd.daemon import local_mode, state_files
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.config_loader import ConfigLoader
@@ -57,13 +58,14 @@ from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import VoteChanger
-from clusterd.host import interfaces, network_card, proxmox
+from clusterd.host import interfaces, network_card, power, proxmox, wake_on_lan
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.realtime import freeze_new_tree
-from clusterd.host.systemd import Notifier
+from clusterd.host.systemd import RESTART_SIGNAL, Notifier
 from clusterd.host.waiting import wait_until_async
 from clusterd.node.build import SavedNode, build_node
-from clusterd.node.events import GroupRoom, LeaseUpdate, NodeEvent
+from clusterd.node.events import GroupRoom, LeaseUpdate, NodeEvent, PowerOff, ShutdownProgress
+from clusterd.node.leave import LEAVE_TIMEOUT
 from clusterd.node.restored_snapshot import SnapshotRestored
 from clusterd.node.stop_request import StopRequested
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, LoadedConfig, SelfRemoved
@@ -142,7 +144,7 @@ class Daemon:
         self._notify = notifier
         self._watch = watch
         self._stop = asyncio.Event()
-        self._removed = False
+        self._removed = self._restarting = False
         self._forks: ForkWatch | None = None
         self._following_names: asyncio.Task[None] | None = None
         self._unfinished_join = UnfinishedJoin(NodePaths(options.config, options.state, options.socket), log)
@@ -168,6 +170,8 @@ class Daemon:
         self._report_ready()
         try:
             await self._stop.wait()
+            if self._restarting:
+                self.handlers.announce_restart()
         finally:
             await self._shut_down()
         if self._removed and self._unfinished_join.pending and self._unfinished_join.restore():
@@ -183,8 +187,12 @@ class Daemon:
         helper.submit(lambda: None)  # without a job, the executor has no thread
         loop.set_default_executor(helper)
         for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, self._stop.set)
+            loop.add_signal_handler(number, self._on_stop_signal, number)
         loop.add_signal_handler(signal.SIGHUP, lambda: None)  # ignored while the configuration is being read
+
+    def _on_stop_signal(self, number: int) -> None:
+        self._restarting = number == RESTART_SIGNAL
+        self._stop.set()
 
     async def _resolve_names(self) -> Resolve:
         """Return the addresses of all nodes."""
@@ -240,12 +248,14 @@ class Daemon:
             log=self._log,
             alone=self.local,
         )
+        node.sleep.boot = os.urandom(16).hex() if self._options.lab else wake_on_lan.read_boot_id()  # a lab has no host
         self._driver: Driver[NodeEvent] = Driver(
             loop, node, self._on_event, self._on_clock_jump, self._watch.on_late_timer
         )
         self._arbiter = ArbiterConnection(loop, node, self._driver, self._address_book, self._log)
         self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
         self._views.arbiter_address = lambda: self._arbiter.address
+        self._views.is_join_pending = lambda: self._unfinished_join.pending
 
     def _create_writers(self) -> None:
         """Load the cluster log, and prepare to write it and the state files. Local mode writes neither."""
@@ -256,6 +266,7 @@ class Daemon:
             self._cluster_log.start(loop)
         self._writer = DiscardingWriter(loop) if self.local else FileWriter(loop, self._on_write_error)
         self._state_files = StateFiles(self._writer, options.state, options.config, options.key)
+        self._state_files.on_config_saved = self.node.sleep.on_config_saved
 
     def _create_handlers(self) -> None:
         """Create the handlers that pass the node's events to clients, to corosync programs and to the log."""
@@ -283,15 +294,19 @@ class Daemon:
         receive = self._driver.on_datagrams
         if busy_poll:
             receive = BusyPoll(loop, busy_poll, receive)
+        if self._options.lab:
+            from transport.io.delay_line import DelayLine
+
+            receive = self._delay_line = DelayLine(loop, receive)
         bindings = {} if self.local else self._bindings(resolve)
         self._sockets = UdpSockets(loop, bindings, receive, self._on_socket_trouble)
         self._driver.attach(self._sockets)
         self._watch_generation()
         cuts = os.environ.get("CLUSTERD_LAB_CUTS")
         if self._options.lab and cuts:  # these cuts apply from the first datagram on
-            from clusterd.lab.cuts import read_cuts
+            from clusterd.lab.cuts import read_cuts, read_delays
 
-            self.set_cuts(read_cuts(cuts))
+            self.set_cuts(read_cuts(cuts), read_delays(str(Path(cuts).parent)))
 
     def _start_store(self, image: StoreImage) -> None:
         """Start the store's worker, the history of the tree, and the regular check of the store's files."""
@@ -332,6 +347,7 @@ class Daemon:
             self._following_names = log_failure(self._loop.create_task(following))
         self._reports = Repeater(self._loop)
         self.handlers.start(self._reports)
+        self.handlers.local.publish(power.KEY, self._encode_power())  # a UPS may not wait for the periodic tasks
 
     def _start_periodic_tasks(self) -> PeriodicTasks:
         handlers = self.handlers
@@ -339,6 +355,7 @@ class Daemon:
             self._loop,
             admission=handlers.admission,
             device_votes=handlers.device_votes,
+            end_sleep=handlers.end_sleep,
             unsettled=self._unfinished_join,
             config=lambda: self.node.active_config.config,
             abandon_join=self._abandon_join,
@@ -347,6 +364,8 @@ class Daemon:
             values={
                 interfaces.ADDRESSES: self._encode_addresses,
                 network_card.SPEEDS: network_card.encode_speeds,
+                power.KEY: self._encode_power,
+                wake_on_lan.KEY: self._encode_wake_facts,
                 **handlers.login_values,
             },
             publish=handlers.local.publish,
@@ -361,6 +380,13 @@ class Daemon:
             return interfaces.encode_usable()
         config = self.node.active_config.config
         return interfaces.encode_lab_addresses(min(config.transport.nodes[config.me].addresses.items())[1])
+
+    def _encode_power(self) -> bytes:
+        return b"1" if self._options.lab or (self._owns_host and power.is_available()) else b""
+
+    def _encode_wake_facts(self) -> bytes:
+        cards = () if self._options.lab else wake_on_lan.list_cards()
+        return wake_on_lan.WakeFacts(self.node.sleep.boot, cards).encode()
 
     def _report_ready(self) -> None:
         config = self._files.config
@@ -394,7 +420,7 @@ class Daemon:
         self._verifier.close()
         self._driver.call_core(self.node.leave)
         self.handlers.refuse_all()
-        await wait_until_async(lambda: self.node.left, 4 * LEAVE_GRACE, LEAVE_GRACE / 5)
+        await wait_until_async(lambda: self.node.left, LEAVE_TIMEOUT, LEAVE_GRACE / 5)
         await asyncio.sleep(LEAVE_GRACE)  # for the second copy of the leave message
         self._periodic.close()
         if self._following_names is not None:
@@ -404,6 +430,8 @@ class Daemon:
         self._reports.stop()
         self._driver.close()
         self._sockets.close()
+        if self._options.lab:
+            self._delay_line.close()
         if self._forks is not None:
             self._forks.close()
         await asyncio.to_thread(self._store.close)
@@ -472,6 +500,10 @@ class Daemon:
                 self._on_removed(event)
             case StopRequested():
                 self._on_stop_request(event)
+            case ShutdownProgress():
+                self.handlers.shutdown.on_progress()
+            case PowerOff():
+                self._power_off(event.reason)
             case GroupChange():
                 self.handlers.processes.on_change(event)
             case LeaseUpdate():
@@ -534,6 +566,23 @@ class Daemon:
             return
         self.handlers.local.log_as_daemon(f"clusterd stops on {name(event.node)}{why}", warn=True)
         self._log.warning(f"stopping{why}")
+        self._stop.set()
+
+    @property
+    def _owns_host(self) -> bool:
+        """True for the host's installed daemon. No other one, such as that of a lab or a test, may power it off."""
+        return self._options.socket == DEFAULT_SOCKET and not self._options.lab
+
+    def _power_off(self, reason: str) -> None:
+        """Ask systemd to power the host off, which stops this daemon in its turn. If that fails, stop the daemon."""
+        self.handlers.local.log_as_daemon(f"{self.handlers.node_name} powers off: {reason}")
+        self._log.warning(f"powering off: {reason}")
+        if self._owns_host:
+            try:
+                power.power_off()
+                return
+            except OSError as error:
+                self._log.error(f"cannot power off, so only clusterd stops: {power.SOCKET}: {error.strerror}")
         self._stop.set()
 
     def _on_disk(self, answers: list[tuple[int, str | None]]) -> None:
@@ -631,12 +680,16 @@ class Daemon:
 
     # -- lab, clock, watchdog --------------------------------------------------------------------------------
 
-    def set_cuts(self, cuts: list[Cut]) -> None:
-        """Cut links between the nodes of a lab, or to its arbiter, in one or both directions."""
-        from clusterd.daemon.lab_cuts import cut_from_arbiter, cut_paths  # only labs need it
+    def set_cuts(self, cuts: list[Cut], delays: list[Delay]) -> None:
+        """Cut or delay links between the nodes of a lab, or to its arbiter."""
+        from clusterd.daemon import lab_cuts  # only labs need it
 
-        self._sockets.set_cuts(cut_paths(cuts, self.node.me, self.node.active_config.resolve))
-        self._arbiter.line.set_cut(*cut_from_arbiter(cuts, self.node.me))
+        me, resolve = self.node.me, self.node.active_config.resolve
+        self._sockets.set_cuts(lab_cuts.cut_paths(cuts, me, resolve))
+        self._arbiter.line.set_cut(*lab_cuts.cut_from_arbiter(cuts, me))
+        trips = lab_cuts.round_trips(delays, me)
+        self._delay_line.delays = lab_cuts.delayed_paths(trips, resolve)
+        self._arbiter.line.round_trip = trips.get(ARBITER, 0.0)
 
     async def discarded(self) -> list[DiscardedItem]:
         """Return the list of quarantined items.

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
 from clusterd.config.schema import ClusterConfig
@@ -49,6 +49,7 @@ _RENEWAL_TIMEOUT = 60.0
 class PeriodicTasks:
     """Runs each of the daemon's periodic tasks when it is due.
 
+    end_sleep:       lets guests come to this node again, if it has woken.
     config:          returns the active configuration.
     abandon_join:    restarts the daemon with the files that this host had before the join.
     exists:          returns True if the tree is writable and contains the given file.
@@ -66,6 +67,7 @@ class PeriodicTasks:
         *,
         admission: Admission,
         device_votes: DeviceVotes,
+        end_sleep: Callable[[], Awaitable[None]],
         unsettled: UnfinishedJoin,
         config: Callable[[], ClusterConfig],
         abandon_join: Callable[[], None],
@@ -81,6 +83,7 @@ class PeriodicTasks:
         self._loop = loop
         self._admission = admission
         self._device_votes = device_votes
+        self._end_sleep = end_sleep
         self._unsettled = unsettled
         self._config = config
         self._abandon_join = abandon_join
@@ -119,6 +122,8 @@ class PeriodicTasks:
         except ClusterError as error:
             self._log.debug(f"admission: cannot check joining hosts now: {error}")
         await self._device_votes.check()
+        with contextlib.suppress(ClusterError):  # retried at the next check
+            await self._end_sleep()
         if self._unsettled.pending:
             await self._resolve_join()
         if self._socket == DEFAULT_SOCKET:  # the timer backs up only the host's own daemon

@@ -48,6 +48,8 @@ class StateFiles:
         self._key = key
         self._writing: dict[str, dict[Path, bytes]] = {}  # name in _FIRST -> the files of its newest write
         self._due: ClusterConfig | None = None  # a configuration to write once those files are on disk
+        self.on_config_saved: Callable[[int], None] = lambda version: None
+        """Called with the version of each configuration that has reached the disk."""
 
     def write(self, name: str, data: bytes, done: Callable[[], None] | None = None) -> None:
         """Write a file and its spare copy to the state directory, each with a checksum.
@@ -81,7 +83,7 @@ class StateFiles:
         self._due = config if self._writing else None
         if self._due is None:
             self.write(last_config.NAME, last_config.encode(config))
-            self._writer.write(self._config, config.text, mode=0o640)
+            self._writer.write(self._config, config.text, partial(self.on_config_saved, config.config_version), 0o640)
 
     def save_last_config(self, config: ClusterConfig) -> None:
         """Save a copy of the configuration (last_config.py), unless the saved copy is up to date."""

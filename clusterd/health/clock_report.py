@@ -1,7 +1,7 @@
 """Reports this daemon's version and clock time to all nodes every ten seconds.
 
 Reports are sent as metrics, because metrics are stored with their arrival time. The receiver estimates the clock offset
-as the reported time minus the arrival time. The ring's delay makes this estimate about a millisecond too low.
+as the reported time minus the arrival time. The ring's delay, a millisecond in a LAN, makes this estimate too low.
 
 If a report is delayed while a new ring forms, the estimate is lower still. The receiver therefore uses the larger of
 the last two estimates. It ignores older ones, because the clock may have been set back since.

@@ -68,6 +68,36 @@ def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: b
     return f"{text}, but no more: {cause}." if count else f"{text}: {cause}."
 
 
+def online_sites(status: Status) -> dict[str, list[int]]:
+    """Return the online nodes of each site, sorted by site. Return nothing unless the cluster has several sites."""
+    names = sorted({site for node in status["nodes"] if (site := node.get("site"))})
+    online = {
+        name: [one["id"] for one in status["nodes"] if one["online"] and one.get("site") == name] for name in names
+    }
+    return {name: nodes for name, nodes in online.items() if nodes and len(names) > 1}
+
+
+def describe_sites(status: Status) -> str:
+    """Return a sentence about which site may fail, or "" if the cluster has no two sites or cannot write."""
+    sites, spare = online_sites(status), status["may_fail"].get("sites") if "may_fail" in status else None
+    if not sites or spare is None or status["tolerance"]["obstacle"] == "no_writes":
+        return ""
+    if not spare:
+        return "No site may fail."
+    if needed := [site for site in sites if site not in spare]:
+        return f"Site {join_names(spare, ' or ')} may fail, but not {join_names(needed, ' or ')}."
+    return "Either site may fail." if len(spare) == 2 else "Any one site may fail."
+
+
+def site_problem(status: Status) -> Problem | None:
+    """Return a warning if only some nodes have a site."""
+    missing = [node["name"] for node in status["nodes"] if not node.get("site")]
+    if len(missing) in (0, len(status["nodes"])):
+        return None
+    text = f"no site is set for {join_names(missing)}, which could therefore fail together with any site"
+    return warning("configuration", None, text, f"clusterctl node set {missing[0]} --site NAME", code="site_missing")
+
+
 def tolerance_problem(status: Status) -> Problem | None:
     """Return a warning if the cluster tolerates fewer node failures than its votes would allow.
 

@@ -15,15 +15,17 @@ from itertools import combinations
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
+from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control import frames
 from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.hints import after_quorum
 from clusterd.control.responses.status import Node, Problem, Status
 from clusterd.host.daily_backup import MAX_AGE, LastRun
-from clusterd.text import join_names
+from clusterd.text import is_missing, join_names
 from transport.link.reasons import PathCode
 
 if TYPE_CHECKING:
+    from clusterd.config.timing import Shortfall
     from transport.link.status import PathRow
 
 KEY = "clusterd/problems"
@@ -213,7 +215,7 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
         if node.get("gives_way"):
             found.append(_give_way_problem(node))
             continue
-        if node["online"] or (is_away and node["id"] not in paths):
+        if not is_missing(node) or node.get("too_slow") or (is_away and node["id"] not in paths):
             continue
         if node["local"]:  # no ring has formed yet
             text = f"{node['name']} has not joined the others yet"
@@ -223,6 +225,22 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
         hold = f" ({node['reason']})" if node.get("reason") else ""
         found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found
+
+
+def slow_network_problem(status: Status, shortfall: Shortfall | None) -> Problem | None:
+    """Return a problem if nodes answer, but too slowly to be members.
+
+    shortfall: the timeout that is too short; None if the cluster can raise it.
+    """
+    make = warning if status["quorum"]["quorate"] else error
+    if shortfall is not None:
+        steps = f"{shortfall.remedy}, raise config_version by one, and run `clusterctl node restart`"
+        fix = f"Make the same change in {CONFIG_FILE} on every node: {steps}"
+        return make("quorum", None, str(shortfall), fix, code="network_too_slow")
+    if any(node.get("too_slow") for node in status["nodes"]):
+        text = "the network is slower than its timeouts, so the cluster is raising them"
+        return make("quorum", None, text, None, code="network_too_slow")
+    return None
 
 
 def gives_way(status: Status) -> bool:

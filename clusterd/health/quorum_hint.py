@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterd.text import join_names
+from clusterd.text import is_missing, join_names
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 def regain_quorum(status: Status) -> str:
     """Return advice on how to make a node accept changes again after it has refused one."""
-    away = [node["name"] for node in status["nodes"] if not node["online"] and not node["local"]]
+    away = [node["name"] for node in status["nodes"] if is_missing(node) and not node["local"]]
     if status["cluster"].get("removed"):
         return "this node was removed from the cluster, so run the command on a member"
     gives_way = next((node.get("gives_way") for node in status["nodes"] if node["local"]), None)
@@ -22,7 +22,7 @@ def regain_quorum(status: Status) -> str:
         return "free some space on this node, or repair the disk; `clusterctl status` shows more"
     if status["quorum"]["quorate"] and status["store"]["writable"]:
         return "the node has its quorum again, so try again"
-    if status["quorum"]["quorate"] or not away:
+    if status["quorum"]["quorate"] or not away or any(node.get("too_slow") for node in status["nodes"]):
         return "run `clusterctl status` to see why"
     they = "it is" if len(away) == 1 else "they are"
     return f"bring back {join_names(away)}, or if {they} lost for good, run `clusterctl recover`"

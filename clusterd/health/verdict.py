@@ -6,8 +6,9 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from clusterd.health.device_summary import nodes_without_arbiter, summarize
-from clusterd.health.may_fail import describe_tolerance
+from clusterd.health.may_fail import describe_sites, describe_tolerance
 from clusterd.health.problems import gives_way
+from clusterd.health.sleep import describe_sleepers
 from clusterd.text import join_names, number_word
 from quorum.options import QuorumOptions
 from quorum.reasons import GIVING_WAY
@@ -46,6 +47,10 @@ class VerdictSummary:
 
         options: the quorum options of the active configuration.
         """
+        parts = self._describe_quorum(status, options), describe_sites(status), describe_sleepers(status)
+        return " ".join(filter(None, parts))
+
+    def _describe_quorum(self, status: Status, options: QuorumOptions) -> str:
         quorum, cluster, store = status["quorum"], status["cluster"], status["store"]
         if removed := cluster.get("removed"):
             return f"{removed['by']} removed this node from the cluster, which continues without it."
@@ -78,7 +83,7 @@ class VerdictSummary:
 
 
 def _describe_return(standing: ClusterState, options: QuorumOptions, name_of: Callable[[int], str]) -> str:
-    absent = sorted(options.votes.keys() - standing.votes.keys())
+    absent = sorted(node for node, votes in options.votes.items() if votes and node not in standing.votes)
     needed = _needed(standing, options, name_of)
     if not needed:
         return ""

@@ -7,12 +7,19 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import socket
 import struct
 from collections import deque
 from collections.abc import Iterable
 
 from transport.io.repeat import Repeater
+
+RESTART_SIGNAL = signal.SIGINT
+"""Stops a service that will be started again at once (RestartKillSignal= in its unit).
+
+Version 0.3 stops cleanly on this signal too. That matters because the units of an update already apply to it.
+"""
 
 
 class Notifier:
@@ -58,6 +65,10 @@ class Notifier:
     def status(self, status: str) -> None:
         self._send(f"STATUS={status}")
 
+    def become_main(self) -> None:
+        """Make this process the main one of its service. The previous one may exit afterwards."""
+        self._send(f"MAINPID={os.getpid()}")
+
     def reloading(self, monotonic_usec: int) -> None:
         """Report that a reload has started. `ready` reports its end."""
         self._send(f"RELOADING=1\nMONOTONIC_USEC={monotonic_usec}")
@@ -65,15 +76,24 @@ class Notifier:
     def stopping(self, status: str) -> None:
         self._send(f"STOPPING=1\nSTATUS={status}")
 
-    def store(self, sockets: Iterable[socket.socket]) -> None:
-        """Put these sockets in systemd's file descriptor store.
+    @property
+    def is_supervised(self) -> bool:
+        """True if a service manager has started this process."""
+        return self._socket is not None
+
+    def store(self, descriptors: Iterable[int], name: str = "stored") -> None:
+        """Put these descriptors in systemd's file descriptor store, under a common name.
 
         systemd keeps them open while the service restarts, but closes them when the service is stopped.
         """
         if self._socket is not None:
-            rights = b"".join(struct.pack("i", sock.fileno()) for sock in sockets)
+            rights = socket.SOL_SOCKET, socket.SCM_RIGHTS, b"".join(struct.pack("i", one) for one in descriptors)
             with contextlib.suppress(OSError):
-                self._socket.sendmsg([b"FDSTORE=1"], [(socket.SOL_SOCKET, socket.SCM_RIGHTS, rights)], 0, self._address)
+                self._socket.sendmsg([f"FDSTORE=1\nFDNAME={name}".encode()], [rights], 0, self._address)
+
+    def clear_store(self, name: str) -> None:
+        """Make systemd close its copies of the descriptors with this name."""
+        self._send(f"FDSTOREREMOVE=1\nFDNAME={name}")
 
     def alive(self) -> None:
         self._send("WATCHDOG=1", keep=False)

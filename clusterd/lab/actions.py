@@ -1,4 +1,4 @@
-"""Implements the actions of `clusterctl lab`: up, start, kill, stop, pause, resume, cut, heal and down."""
+"""Implements the actions of `clusterctl lab`: up, start, kill, stop, pause, resume, cut, heal, delay and down."""
 
 from __future__ import annotations
 
@@ -72,6 +72,7 @@ def up(
     progress: Progress,
     arbiter: bool = False,
     services: Collection[str] = (),
+    sites: str = "",
 ) -> Lab:
     """Create the lab, or reuse an existing one with the same settings. Start stopped nodes and resume paused ones.
 
@@ -87,6 +88,8 @@ def up(
     """
     if votes is not None and len(votes) != nodes:
         raise UsageError(f"--votes: {len(votes)} values for {nodes} nodes")
+    if sites and len(sites) != nodes:
+        raise UsageError(f"--sites: {len(sites)} letters for {nodes} nodes")
     files.Settings(settings)
     known = extensions.entry_points("services")
     if unknown := [service for service in services if service not in known]:
@@ -95,7 +98,7 @@ def up(
     with layout.locked(name):
         lab = layout.load(name)
         shape = {"nodes": nodes, "links": links, "votes": votes or [1] * nodes, "set": settings}
-        shape |= {"arbiter": arbiter, "with": sorted(set(services))}
+        shape |= {"arbiter": arbiter, "with": sorted(set(services)), "sites": sites}
         if lab is None:
             with reserve_base(base, nodes, links, layout.reserved_bases()) as free:
                 lab = _create(name, {**shape, "base": free}, directory)
@@ -146,7 +149,11 @@ def _create(name: str, shape: dict[str, Any], directory: str | None) -> Lab:
 
 def _require_shape(lab: Lab, wanted: dict[str, Any], directory: str | None) -> None:
     have = lab.shape()
-    differs = [f"{key} {have[key]}, not {wanted[key]}" for key in have if key != "arbiter" and have[key] != wanted[key]]
+    differs = [
+        f"{key} {have[key] or 'none'}, not {wanted[key] or 'none'}"
+        for key in have
+        if key != "arbiter" and have[key] != wanted[key]
+    ]
     if lab.arbiter != wanted["arbiter"]:
         differs.append(f"with{'' if lab.arbiter else 'out'} an arbiter")
     if directory is not None and os.path.realpath(directory) != lab.directory:
@@ -331,6 +338,12 @@ def heal(lab: Lab, first: str | None, second: str | None, link: int | None, one_
         cuts.update_cuts(lab, ways, cut=False)
 
 
+def delay(lab: Lab, first: str, second: str, milliseconds: float) -> None:
+    """Add a time to each round trip between `first` and `second`, on all links. It replaces any earlier one."""
+    with layout.locked(lab.name):
+        cuts.update_delays(lab, cuts.directions_between(lab, first, second, 0, True), milliseconds / 1000)
+
+
 def down(name: str, keep: bool) -> bool:
     """Stop all nodes of a lab and remove its files. Return False if the lab does not exist.
 
@@ -377,6 +390,7 @@ def status(lab: Lab) -> Record:
             {
                 "id": ident,
                 "name": f"n{ident}",
+                "site": lab.sites[ident - 1] if lab.sites else None,
                 "state": found.state,
                 "pid": found.pid,
                 "exit": found.exit,
@@ -395,6 +409,7 @@ def status(lab: Lab) -> Record:
         "nodes": rows,
         "arbiter": _arbiter_status(lab) if lab.arbiter else None,
         "cuts": cuts.read_cuts(lab.cuts_file),
+        "delays": cuts.read_delays(lab.directory),
     }
 
 

@@ -1,8 +1,8 @@
-"""Manages a lab's cuts (simulated link failures): stores them in a file and sends them to the running daemons.
+"""Manages a lab's cuts (simulated link failures) and delays: stores them, and sends them to the running daemons.
 
 A cut blocks one direction of one link. Both the sender and the receiver drop the blocked datagrams, so a cut takes
 effect as soon as either daemon has received it. At startup, a daemon reads the cuts from the file named by
-`CLUSTERD_LAB_CUTS`.
+`CLUSTERD_LAB_CUTS`, and the delays from the file beside it.
 """
 
 from __future__ import annotations
@@ -17,10 +17,11 @@ from clusterd.lab import layout, process
 from clusterd.lab.layout import Lab
 
 if TYPE_CHECKING:
-    from clusterd.control.responses.status import Cut
+    from clusterd.control.responses.status import Cut, Delay
 
 _TIMEOUT, _POLL = 5.0, 0.02  # seconds
 ENVIRONMENT = "CLUSTERD_LAB_CUTS"
+_DELAYS = "delays.json"
 
 Way = tuple[int, int, int]  # from, to, link
 
@@ -37,13 +38,31 @@ def update_cuts(lab: Lab, ways: Iterable[Way], cut: bool) -> None:
     now = {(row["from"], row["to"], row["link"]) for row in read_cuts(lab.cuts_file)}
     wanted = now | set(ways) if cut else now - set(ways)
     layout.write_json(lab.cuts_file, [{"from": a, "to": b, "link": link} for a, b, link in sorted(wanted)])
+    _send_to_all(lab)
+
+
+def read_delays(directory: str) -> list[Delay]:
+    """Return the delays of the lab in this directory, sorted by their pairs of nodes."""
+    return cast("list[Delay]", layout.read_json(f"{directory}/{_DELAYS}") or [])
+
+
+def update_delays(lab: Lab, ways: Iterable[Way], seconds: float) -> None:
+    """Set the round trip between the ends of each path; 0 ends the delay. The caller must hold the lab's lock."""
+    trips = {tuple(row["nodes"]): row["round_trip_s"] for row in read_delays(lab.directory)}
+    trips |= {(min(a, b), max(a, b)): seconds for a, b, _ in ways}
+    rows = [{"nodes": pair, "round_trip_s": trip} for pair, trip in sorted(trips.items()) if trip]
+    layout.write_json(f"{lab.directory}/{_DELAYS}", rows)
+    _send_to_all(lab)
+
+
+def _send_to_all(lab: Lab) -> None:
     for ident in lab.ids:
         if process.read_state(lab.node_dir(ident)).state == "running":
             send_cuts(lab, ident)
 
 
 def send_cuts(lab: Lab, ident: int) -> None:
-    """Send the current cuts to one node. If its daemon is still starting, wait for it.
+    """Send the current cuts and delays to one node. If its daemon is still starting, wait for it.
 
     Raises Failed if the daemon is running but does not accept the cuts within 5 seconds.
     """
@@ -51,7 +70,7 @@ def send_cuts(lab: Lab, ident: int) -> None:
     while process.read_state(lab.node_dir(ident)).state == "running":
         try:
             with Client(lab.socket(ident), name="lab") as client:
-                client.set_cuts(read_cuts(lab.cuts_file))
+                client.set_cuts(read_cuts(lab.cuts_file), read_delays(lab.directory))
             return
         except NoDaemon as error:
             if not deadline.sleep(_POLL):
@@ -69,7 +88,7 @@ def directions_between(lab: Lab, first: str, second: str, link: int | None, one_
     sources, targets = lab.nodes([first]), lab.nodes([second])
     pairs = [(a, b) for a in sources for b in targets if a != b]
     if not pairs:
-        raise UsageError("a node cannot be cut off from itself")
+        raise UsageError("both sides are the same node")
     if not one_way:
         pairs += [(b, a) for a, b in pairs]
     links = _links(lab, link)

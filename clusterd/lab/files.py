@@ -27,7 +27,7 @@ class Settings:
             if not equals or not dot or not section or not key or any(c in line for c in "\n{}"):
                 raise UsageError(f"--set {line}: expected SECTION.KEY=VALUE, such as totem.token=1000")
             if section.split(".")[0] == "nodelist":
-                raise UsageError(f"--set {line}: the lab generates the node list; use --votes and --links")
+                raise UsageError(f"--set {line}: the lab generates the node list; use --votes, --sites and --links")
             self.sections.setdefault(section, {})[key] = value
 
     def with_defaults(self, section: str, **defaults: str) -> Section:
@@ -108,7 +108,8 @@ def configuration(lab: Lab, identities: dict[int, bytes]) -> str:
 def _node_section(lab: Lab, ident: int, identity: bytes) -> Section:
     addresses = {f"ring{link}_addr": address for link, address in enumerate(lab.addresses(ident))}
     votes = str(lab.votes[ident - 1])
-    return {"nodeid": str(ident), "name": f"n{ident}", "quorum_votes": votes, **addresses, "identity": identity.hex()}
+    node = {"nodeid": str(ident), "name": f"n{ident}", "quorum_votes": votes, **addresses, "identity": identity.hex()}
+    return node | ({"site": lab.sites[ident - 1]} if lab.sites else {})
 
 
 def _format_section(name: str, lines: Section, inner: list[tuple[str, Section]], depth: int = 0) -> list[str]:

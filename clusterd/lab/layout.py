@@ -1,7 +1,7 @@
 """Defines the directories and addresses of labs, and the file `lab.json` that describes a lab.
 
     /var/tmp/clusterd-lab-UID/NAME/          the lab, or a symbolic link to the directory given with `--dir`
-        lab.json  cuts.json                  the lab's settings, and its simulated link failures
+        lab.json  cuts.json  delays.json     the lab's settings, and its simulated link failures and distances
         arbiter/                             like a node's directory, but without configuration and keys
                                              (only with `--arbiter`)
         n1/ n2/ ...                          corosync.conf authkey identity.key clusterd.sock clusterd.log pid state/
@@ -39,6 +39,7 @@ class Lab:
     ids:             the nodes' ids, 1 to N.
     arbiter:         True if the lab includes an arbiter.
     services:        the extra services that run on each node (clusterd/host/extensions.py).
+    sites:           a letter for each node, which is the name of its site; or "".
     votes, settings: the values passed to `lab up`.
     """
 
@@ -51,6 +52,7 @@ class Lab:
         self.settings: list[str] = shape["set"]
         self.arbiter = bool(shape.get("arbiter"))
         self.services: list[str] = shape.get("with", [])
+        self.sites: str = shape.get("sites", "")
         self.ids = list(range(1, shape["nodes"] + 1))
 
     def shape(self) -> dict[str, Any]:
@@ -62,6 +64,7 @@ class Lab:
             "set": self.settings,
             "arbiter": self.arbiter,
             "with": self.services,
+            "sites": self.sites,
         }
 
     @property
@@ -87,13 +90,13 @@ class Lab:
         )
 
     def nodes(self, texts: list[str]) -> list[int]:
-        """Return the sorted, unique ids of nodes given by id, name, comma-separated list or `all`. Raises NotFound.
+        """Return the sorted, unique ids of nodes given by id, name, site, comma-separated list or `all`.
 
-        `all` means all nodes, without the arbiter.
+        `all` means all nodes, without the arbiter. Raises NotFound.
         """
         words = [word for text in texts for word in text.split(",")]
-        every = self.ids if "all" in words else []
-        return sorted({*every, *(self.node(word) for word in words if word != "all")})
+        groups = {"all": self.ids} | {site: [n for n in self.ids if self.sites[n - 1] == site] for site in self.sites}
+        return sorted({node for word in words for node in groups.get(word) or [self.node(word)]})
 
     def command(self, words: str) -> str:
         """Return a `clusterctl lab` command for this lab, for use in hints."""

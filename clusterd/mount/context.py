@@ -65,6 +65,7 @@ class Core:
     listings:      directory path -> latest listing.
     renames:       renames in progress: old path -> new path.
     late_releases: locks that could not be released yet.
+    restarting:    True while changes wait for a daemon that has announced its restart.
     """
 
     def __init__(
@@ -79,7 +80,7 @@ class Core:
         self.clock = clock
         self.show = show
         self.mirror = Mirror()
-        self.connected = False
+        self.connected = self.restarting = False
         self.ownership = Ownership(owner, group)
         self.root = RootDirectory(self.ownership)
         root = self.mirror.find("")
@@ -114,7 +115,7 @@ class Core:
         A successful change is reported once it is both durable and visible on this mount. A change to a draft
         (a temporary file, see drafts.py) only has to be visible.
         """
-        if self.writable:
+        if self.writable or self.restarting:
             self.drafts.change(part, then)
         else:
             then(Failure(errno.EROFS))
@@ -124,7 +125,7 @@ class Core:
 
         Success is reported once the changes are durable and visible on this mount.
         """
-        if not self.writable:
+        if not (self.writable or self.restarting):
             then(Failure(errno.EROFS))
             return
         token = self.new_number()

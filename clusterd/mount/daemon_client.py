@@ -3,7 +3,7 @@
 A change with an unknown outcome (the daemon exited, or the membership changed) is retried with the same id, so that it
 takes effect at most once (docs/reference/guarantees.md, S3). Only the outcome that the store has recorded for this id
 is conclusive; a refused retry proves nothing. After OUTCOME_TIMEOUT, the calling program gets ETIMEDOUT, so no call
-hangs indefinitely.
+hangs indefinitely. If the daemon announces a restart, all attempts first wait for its return, up to RESTART_TIMEOUT.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ from transport.core import Log
 
 OUTCOME_TIMEOUT = 15.0
 """Seconds until a change with an unknown outcome fails with ETIMEDOUT."""
+RESTART_TIMEOUT = 30.0
+"""Seconds for which changes wait until a restarting daemon accepts them again."""
 REFUSAL_TIMEOUT = 1.0
 """Seconds for which a refused change is retried. The tree was writable when the change was requested, so quorum may
 return soon."""
@@ -78,6 +80,9 @@ class DaemonClient:
         self._timer: asyncio.TimerHandle | None = None
         self._failures = 0  # connections that have ended since the last mark
         self._reported = False  # True if the log says that the daemon is unreachable
+        self._leaving = False  # True if the connected daemon has announced its restart
+        self._restart: asyncio.TimerHandle | None = None  # ends the wait for a restart
+        self._parked: list[_Pending] = []  # changes whose next attempt waits for the restart
         self.first_tree = asyncio.Event()
         """Set once the first complete tree has been received."""
 
@@ -93,7 +98,7 @@ class DaemonClient:
                     self._reported = True
                     effect = "files are read-only" if self.first_tree.is_set() else "not mounting yet"
                     self._log.warning(f"daemon: unreachable, {effect}: {error.message}")
-            was_connected = self._system.connected
+            was_connected, self._leaving = self._system.connected, False
             self._system.on_disconnected()  # even without a mark, because events may have arrived
             if was_connected:
                 if self._timer is not None:
@@ -121,6 +126,10 @@ class DaemonClient:
             calls.close()
 
     def _on_event(self, event: Mapping[str, Any]) -> None:
+        if "restarting" in event:
+            self._leaving = True
+            self.wait_for_restart(event["restarting"])
+            return
         before = self._system.mark
         self._system.on_tree_event(event)
         if "mark" not in event:
@@ -131,6 +140,31 @@ class DaemonClient:
             self._log.info("daemon: reconnected")
         self._failures, self._reported = 0, False
         self.first_tree.set()
+        if self._restart is not None and not self._leaving and event["mark"]["writable"]:
+            self._end_restart(OUTCOME_TIMEOUT)
+        self._pump()
+
+    def wait_for_restart(self, texts: Mapping[str, str]) -> None:
+        """Make changes wait until the next daemon accepts them, unless they are being refused anyway.
+
+        texts: the special files by name, to be shown meanwhile.
+        """
+        self._system.on_restart(texts)
+        if self._restart is None and self._system.accepts_changes:
+            self._restart = asyncio.get_running_loop().call_later(RESTART_TIMEOUT, self._end_restart, 0.0)
+
+    def _end_restart(self, seconds: float) -> None:
+        """Resume the changes that have waited for a restart.
+
+        seconds: the time that they have from now on. With 0, they fail at once.
+        """
+        assert self._restart is not None
+        self._restart.cancel()
+        parked, self._parked, self._restart = self._parked, [], None
+        self._system.on_restart_ended()
+        for pending in parked:
+            pending.deadline, pending.refused_at = monotonic() + seconds, 0.0
+            self._attempt(pending)
         self._pump()
 
     def _on_long_absence(self) -> None:
@@ -166,7 +200,9 @@ class DaemonClient:
 
     def _attempt(self, pending: _Pending) -> None:
         calls, now = self._calls, monotonic()
-        if now >= pending.deadline:
+        if self._restart is not None:
+            self._parked.append(pending)
+        elif now >= pending.deadline:
             self._finish(pending, pending.timed_out())
         elif calls is None or calls.is_dead():
             self._on_answer(pending, NoDaemon("the daemon is unreachable"))
@@ -229,7 +265,7 @@ class DaemonClient:
             pending.refusal = errno.EAGAIN
         elif not pending.may_be_done:
             pending.refused_at = pending.refused_at or monotonic()
-            if monotonic() >= pending.refused_at + REFUSAL_TIMEOUT:
+            if monotonic() >= pending.refused_at + REFUSAL_TIMEOUT and self._restart is None:
                 return Failure(errno.EROFS)
             pause = min(pause, MAX_RECONNECT_DELAY)
         self._log.debug(f"daemon: retrying a change: {error.message}")

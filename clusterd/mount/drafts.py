@@ -56,7 +56,7 @@ class Host(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class _Draft:
+class Draft:
     """The state of a temporary file that exists only on this node. Its content is kept in the Mirror.
 
     due:      True if the next periodic check will save the file.
@@ -83,7 +83,7 @@ class Drafts:
     def __init__(self, host: Host) -> None:
         self._host = host
         self._mirror = host.mirror
-        self._drafts: dict[str, _Draft] = {}
+        self._drafts: dict[str, Draft] = {}
         self.lost = LostDrafts()
         self._last = _FIRST_NUMBER
         self._timer_running = False
@@ -100,9 +100,9 @@ class Drafts:
             return False
         self._last += 1
         self.lost.discard(path)
-        self._drafts[path] = _Draft(path)
+        self._drafts[path] = Draft(path)
         self._mirror.put_draft(File(path, False, self._last, self._last, self._host.clock(), mark["node_id"], b""))
-        self._start_timer()
+        self.start_timer()
         return True
 
     def _has_room(self, size: int) -> bool:
@@ -142,7 +142,7 @@ class Drafts:
         elif not self._apply(draft, part, then):
             self._save(draft, lambda problem: then(Failure(problem)) if problem else again())
 
-    def _resume(self, draft: _Draft | None, part: Part, then: Changed) -> None:
+    def _resume(self, draft: Draft | None, part: Part, then: Changed) -> None:
         """Resume a change that had to wait for a draft (a temporary file that exists only on this node).
 
         The change fails with EIO if the draft has since been lost, and with ENOENT if it has been renamed or removed.
@@ -158,14 +158,14 @@ class Drafts:
             self.lost.on_changed(part)
         then(result)
 
-    def _is_current(self, part: Part, draft: _Draft | None) -> bool:
+    def _is_current(self, part: Part, draft: Draft | None) -> bool:
         """Return False if a change expects a draft revision that is outdated, or whose draft no longer exists."""
         revision = part.get("revision")
         if revision is None:
             return True
         return bool(revision < _FIRST_NUMBER if draft is None else revision == self._file(draft).revision)
 
-    def _find_obstacle(self, path: str, to: str | None) -> _Draft | None:
+    def _find_obstacle(self, path: str, to: str | None) -> Draft | None:
         """Return a draft that must be saved before `path` is changed or renamed to `to`, or None.
 
         This applies to a draft at `to`, and to any draft inside a directory at `path` or `to`.
@@ -175,10 +175,10 @@ class Drafts:
                 return draft
         return None
 
-    def _file(self, draft: _Draft) -> File:
+    def _file(self, draft: Draft) -> File:
         return self._mirror.drafts[draft.path]
 
-    def _apply(self, draft: _Draft, part: Part, then: Changed) -> bool:
+    def _apply(self, draft: Draft, part: Part, then: Changed) -> bool:
         """Apply a change to a local draft, following the store's rules (cfs/tree/apply.py).
 
         Return False if the change cannot be applied locally and must go to the store.
@@ -201,7 +201,7 @@ class Drafts:
         self._host.show(draft.path, lambda: then(self._mirror.revision))
         return True
 
-    def _rename(self, draft: _Draft, part: Part, then: Changed, taken: bool) -> None:
+    def _rename(self, draft: Draft, part: Part, then: Changed, taken: bool) -> None:
         """Rename a draft: create it in the store and move it to its new path, in one transaction.
 
         taken: True if another node has created a file with the draft's name. The draft is then created under a
@@ -231,16 +231,20 @@ class Drafts:
         """Send the transaction that creates a draft in the store, and pass the result to `then`.
 
         If the whole tree is replaced before the answer arrives, the outcome is reported as unknown (ETIMEDOUT). The
-        returned revision serves as the file's inode number, which may belong to another file in the new tree.
+        returned revision serves as the file's inode number, which may belong to another file in the new tree. The
+        exception is a new tree that has this number at the file's path, as after a restart of the daemon.
         """
         before = self._mirror.mark
         assert before is not None
 
         def answered(result: Result) -> None:
             assert self._mirror.mark is not None
+            if isinstance(result, Failure):
+                then(result)
+                return
             same = self._mirror.mark["history"] == before["history"]
-            known = isinstance(result, Failure) or (same and result > before["revision"])
-            then(result if known else Failure(errno.ETIMEDOUT))
+            found = self._mirror.path_of(result - len(parts) + 1) == parts[-1].get("to", parts[-1]["path"])
+            then(result if (same or found) and result > before["revision"] else Failure(errno.ETIMEDOUT))
 
         self._host.request(parts, answered)
 
@@ -263,7 +267,7 @@ class Drafts:
             self._save(draft, saved)
         saved(0)
 
-    def _save(self, draft: _Draft, then: Then) -> None:
+    def _save(self, draft: Draft, then: Then) -> None:
         if draft.end is not None:
             then(draft.end)
         elif draft.waiting is not None:
@@ -274,7 +278,7 @@ class Drafts:
             draft.waiting = []
             self._store([_creation(self._file(draft), draft.path)], partial(self._on_saved, draft, then))
 
-    def _on_saved(self, draft: _Draft, then: Then, result: Result) -> None:
+    def _on_saved(self, draft: Draft, then: Then, result: Result) -> None:
         if not isinstance(result, Failure):
             self._on_stored(draft, draft.path, result, partial(then, 0))
         elif result.current is not None:
@@ -284,7 +288,7 @@ class Drafts:
         else:
             self._lose(draft, result.errno, partial(then, result.errno))
 
-    def _on_stored(self, draft: _Draft, path: str, inode: int, then: Callable[[], None]) -> None:
+    def _on_stored(self, draft: Draft, path: str, inode: int, then: Callable[[], None]) -> None:
         """Replace a draft with the file that the store has created from it. Open handles switch to the new file."""
         before = self._file(draft).inode
         self._end(draft, 0)
@@ -296,7 +300,7 @@ class Drafts:
             self._host.handles.detach(before)
             self._continue(draft, then)
 
-    def _lose(self, draft: _Draft, problem: int, then: Callable[[], None]) -> None:
+    def _lose(self, draft: Draft, problem: int, then: Callable[[], None]) -> None:
         """Discard a draft that could not be saved, and record the loss.
 
         Either the save failed permanently (the directory is gone), or its outcome is unknown.
@@ -309,12 +313,12 @@ class Drafts:
         self._host.out.append(LogLine(f"{draft.path}: temporary file {why}"))
         self._host.show(draft.path, partial(self._continue, draft, then))
 
-    def _end(self, draft: _Draft, problem: int) -> None:
+    def _end(self, draft: Draft, problem: int) -> None:
         draft.end = problem
         del self._drafts[draft.path]
         self._mirror.remove_draft(draft.path)
 
-    def _continue(self, draft: _Draft, then: Callable[[], None]) -> None:
+    def _continue(self, draft: Draft, then: Callable[[], None]) -> None:
         """Handle the end of a store request: call `then`, and resume the calls that were waiting for the draft."""
         waiting, draft.waiting = draft.waiting or [], None
         for call in (then, *waiting):
@@ -327,9 +331,9 @@ class Drafts:
             if draft.due and draft.waiting is None and self._is_worth_trying(draft):
                 self._save(draft, partial(self._report, draft))
             draft.due = True
-        self._start_timer()
+        self.start_timer()
 
-    def _is_worth_trying(self, draft: _Draft) -> bool:
+    def _is_worth_trying(self, draft: Draft) -> bool:
         """Return False if saving the draft would fail again for lack of space.
 
         Such attempts are avoided because even a refused operation adds an entry to the store's log.
@@ -340,13 +344,14 @@ class Drafts:
         fits = size <= min(limits["file_bytes"], limits["total_bytes"] - mirror.size)
         return not draft.reported or (fits and len(mirror.files) < limits["entries"])
 
-    def _report(self, draft: _Draft, problem: int) -> None:
+    def _report(self, draft: Draft, problem: int) -> None:
         if problem and draft.end is None and not draft.reported:
             draft.reported = True
             text = f"{draft.path}: temporary file exists only on this node until it can be saved"
             self._host.out.append(LogLine(f"{text}: {strerror(problem)}"))
 
-    def _start_timer(self) -> None:
+    def start_timer(self) -> None:
+        """Request the next periodic check, if there are drafts."""
         if self._drafts and not self._timer_running:
             self._timer_running = True
             self._host.out.append(Timer(SAVE_INTERVAL))

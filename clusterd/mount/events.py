@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from clusterd.mount.fuse.replies import Notification, Reply
+from clusterd.mount.fuse.requests import Request
 from clusterd.mount.write_buffers import Part
 
 
@@ -46,6 +47,13 @@ class Timer:
 
 
 @dataclass(slots=True)
+class Released:
+    """Requests of the kernel that were held during a restart. They must be passed to FileSystem.serve again."""
+
+    requests: list[Request]
+
+
+@dataclass(slots=True)
 class LogLine:
     """A warning for the log."""
 
@@ -64,4 +72,4 @@ class Failure:
     current: int | None = None
 
 
-Output = Reply | Notification | Notice | KernelChange | Fetch | Timer | LogLine
+Output = Reply | Notification | Notice | KernelChange | Fetch | Timer | Released | LogLine

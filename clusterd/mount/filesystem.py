@@ -2,8 +2,8 @@
 
 Reads are answered immediately from the mirror (mirror.py). A change is answered once the daemon has made it durable and
 the mirror shows it; new temporary files are the exception (drafts.py). While the daemon is unreachable or its store is
-read-only, all changes and attempts to open a file for writing fail with EROFS. docs/reference/mounted-tree.md lists the
-calls and their error numbers.
+read-only, all changes and attempts to open a file for writing fail with EROFS. During a restart, they wait instead
+(held_requests.py). docs/reference/mounted-tree.md lists the calls and their error numbers.
 
 The kernel caches attributes and contents until it is notified of a change, and names for a second (NAME_VALID in
 context.py). It does not cache missing names.
@@ -13,15 +13,18 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Mapping
-from typing import Any
+from functools import partial
+from typing import IO, Any
 
-from clusterd.mount import attributes, content, listing, names
+from cfs.node_status.special_files import SPECIAL_FILES
+from clusterd.mount import attributes, content, listing, names, snapshot
 from clusterd.mount.context import Core, Handler
-from clusterd.mount.events import Failure, Notice, Output
+from clusterd.mount.events import Failure, Notice, Output, Released
 from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import Notification
 from clusterd.mount.fuse.requests import Request
 from clusterd.mount.handles import Caller, Result
+from clusterd.mount.held_requests import HeldRequests
 from clusterd.mount.late_releases import Lock
 from clusterd.mount.mirror import File
 from clusterd.mount.nodes import ROOT, Inode
@@ -61,6 +64,7 @@ class FileSystem:
 
     def __init__(self, owner: int, group: int | None, caller: Caller, clock: Callable[[], int]) -> None:
         self._core = Core(owner, group, caller, clock, self._show)
+        self._held = HeldRequests(self._core)
         self._daemon_absent = False
         self._replacing = False  # while the whole tree is being received again
         self._modes: list[int] = []
@@ -99,6 +103,8 @@ class FileSystem:
 
     def serve(self, request: Request) -> None:
         """Handle one kernel request. The reply is queued for `next_output`, either now or later."""
+        if self._held.hold(request):
+            return
         kind = type(request.body)
         if request.pid in self._core.retries:
             self._track_retry(request)
@@ -204,6 +210,60 @@ class FileSystem:
         self._core.connected = self._replacing = False
         self._core.mirror.restart()
         self._update_ownership()
+
+    @property
+    def accepts_changes(self) -> bool:
+        """True if the tree was writable at the last report, or if changes are waiting for a restart to end."""
+        return self._core.ownership.writable or self._core.restarting
+
+    def on_restart(self, texts: Mapping[str, str]) -> None:
+        """Make changes wait until `on_restart_ended`, unless they are being refused anyway.
+
+        texts: the special files by name. They are shown while the daemon is away.
+        """
+        self._core.restarting = self.accepts_changes
+        for name, text in texts.items():
+            self._core.root.update_text(name, text.encode())
+
+    def on_restart_ended(self) -> None:
+        """Release the requests that have waited for the daemon, because it is back or has taken too long."""
+        self._core.restarting = False
+        self._core.out.append(Released(self._held.release()))
+
+    def pause(self) -> None:
+        """Prepare for `save`: hold the requests that need the daemon, and store the drafts. Reads continue.
+
+        The special files are fetched, because the next process may find no daemon. The kernel must no longer answer
+        from its cache whether the tree is writable, because nobody can correct that for a moment.
+        """
+        core, self._held.paused = self._core, True
+        self.save_drafts(lambda: None)
+        for name in SPECIAL_FILES:
+            core.fetch(name, partial(core.root.update_text, name))
+        core.out.extend(replies.invalidate_inode(number, -1) for number in core.root.links())
+
+    def can_save(self) -> bool:
+        """Return True if every request has been answered or is held, and the kernel has received all changes."""
+        return self._held.paused and self.is_idle() and not self._growing and not self._core.out
+
+    def save(self, file: IO[bytes]) -> None:
+        """Write the state to a file, for the next process. `can_save` must be True."""
+        assert self.can_save()
+        snapshot.save(self, file)
+
+    def restore(self, file: IO[bytes]) -> None:
+        """Continue with the state of a previous process. Call `resume` afterwards. Raises snapshot.Unreadable."""
+        core = self._core
+        snapshot.restore(self, file)
+        core.ownership.update(core.mirror.mark, core.ownership.writable)
+        core.drafts.start_timer()
+        self._modes = [node.number for node in core.nodes.all_nodes()]  # some may not have reached the kernel
+
+    def resume(self) -> None:
+        """End the pause, once the daemon has reported its state or has turned out to be away."""
+        self._held.paused = False
+        self._update_ownership()
+        self._core.out.append(Released(self._held.release()))
 
     def on_long_absence(self) -> None:
         """Give up on an unreachable daemon: answer acknowledged changes even though they are not visible yet."""

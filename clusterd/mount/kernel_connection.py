@@ -16,23 +16,13 @@ from collections.abc import Callable
 from queue import SimpleQueue
 from time import monotonic
 
-from clusterd.mount.fuse import replies, requests
+from clusterd.mount.fuse import replies
 from clusterd.mount.fuse.replies import Feature, Notification, Reply
-from clusterd.mount.fuse.requests import Destroy, Forget, Initialize, Interrupt, Request
+from clusterd.mount.fuse.requests import CHANGES, Destroy, Forget, Initialize, Interrupt, Request
 from clusterd.mount.fuse.wire import HEAD, decode
+from clusterd.mount.handover import block_signals
 from transport.core import Log
 
-_CHANGES = (
-    requests.Create,
-    requests.Flush,
-    requests.Fsync,
-    requests.MakeDirectory,
-    requests.MakeNode,
-    requests.RemoveDirectory,
-    requests.Rename,
-    requests.SetAttributes,
-    requests.Unlink,
-)
 FEATURES = (
     Feature.ASYNC_READ
     | Feature.POSIX_LOCKS
@@ -211,9 +201,17 @@ class KernelConnection:
         return False
 
     def _decode_and_serve(self, data: memoryview) -> None:
-        request = None
         try:
             request = decode(data)
+        except Exception as error:
+            self._log.error("internal error: a file operation failed", exc_info=error)
+            self.send(replies.error(HEAD.unpack_from(data)[2], errno.EIO))
+        else:
+            self.serve(request)
+
+    def serve(self, request: Request) -> None:
+        """Serve a request, and answer it with an error if that raises an exception."""
+        try:
             match request.body:
                 case Initialize():
                     self._initialize(request.unique, request.body)
@@ -223,9 +221,9 @@ class KernelConnection:
                     self._serve(request)
         except Exception as error:
             self._log.error("internal error: a file operation failed", exc_info=error)
-            if request is None or not isinstance(request.body, Forget | Interrupt):
-                unknown = request is not None and isinstance(request.body, _CHANGES)  # it may have been passed on
-                self.send(replies.error(HEAD.unpack_from(data)[2], errno.ETIMEDOUT if unknown else errno.EIO))
+            if not isinstance(request.body, Forget | Interrupt):
+                unknown = isinstance(request.body, CHANGES)  # it may have been passed on
+                self.send(replies.error(request.unique, errno.ETIMEDOUT if unknown else errno.EIO))
 
     def _initialize(self, unique: int, offered: Initialize) -> None:
         """Negotiate the FUSE protocol version and features.
@@ -244,6 +242,7 @@ class KernelConnection:
 
         The thread has its own descriptor, because `close` may be called while it is writing.
         """
+        block_signals()
         while (queued := self._notifications.get()) is not None:
             notification, done = queued
             with contextlib.suppress(OSError):  # the kernel does not have this node

@@ -10,6 +10,7 @@ import ctypes
 import errno
 import os
 import re
+import select
 import shutil
 import socket
 import subprocess
@@ -41,7 +42,7 @@ def mount(path: Path, name: str, allow_other: bool) -> int:
     Raises Refused if the mount fails.
     """
     unmount_dead(path)
-    target = _kernel_path(path)
+    target = kernel_path(path)
     try:
         target.mkdir(exist_ok=True)
         if any(target.iterdir()):
@@ -56,7 +57,7 @@ def unmount(path: Path) -> None:
 
     Does nothing if no file system is mounted there. Raises Refused if unmounting fails.
     """
-    target = _kernel_path(path)
+    target = kernel_path(path)
     if mounted_type(target) is None:
         return
     if os.geteuid() != 0:
@@ -70,7 +71,7 @@ def unmount_dead(path: Path) -> None:
 
     Raises Refused if any other file system is mounted there.
     """
-    target = _kernel_path(path)
+    target = kernel_path(path)
     while (there := mounted_type(target)) is not None:
         if not there.startswith("fuse") or not _is_dead(target):
             raise Refused(f"a file system ({there}) is already mounted at {path}: run `umount {path}` first")
@@ -83,6 +84,16 @@ def responds(path: Path) -> bool:
         return not _is_dead(path)
     except Refused:
         return False
+
+
+def is_connected(descriptor: int, path: Path) -> bool:
+    """Return True if the kernel has not ended this connection, and the tree is still mounted at `path`.
+
+    Unlike `responds`, this function sends no request to the mount.
+    """
+    poll = select.poll()
+    poll.register(descriptor, select.POLLERR)
+    return not poll.poll(0) and mounted_type(kernel_path(path)) == KIND
 
 
 def _is_dead(target: Path) -> bool:
@@ -108,8 +119,8 @@ def _is_dead(target: Path) -> bool:
     return found[0] in _DEAD
 
 
-def _kernel_path(path: Path) -> Path:
-    """Return the path as it appears in /proc/self/mountinfo."""
+def kernel_path(path: Path) -> Path:
+    """Return the path as it appears in /proc/self/mountinfo. Unlike `resolve`, this does not access a mount there."""
     target = path.absolute().parent.resolve() / path.name
     return target if mounted_type(target) else target.resolve()
 

@@ -15,7 +15,7 @@ _MAX_THREADS = 1000
 
 
 @dataclass(slots=True)
-class _Retry:
+class Retry:
     """A system call that the kernel is repeating after ESTALE.
 
     path:          the path to be looked up again, or "" if unknown.
@@ -45,7 +45,7 @@ class Retries:
     """Tracks, for each thread, the system call that the kernel is repeating after ESTALE."""
 
     def __init__(self) -> None:
-        self._retries: dict[int, _Retry] = {}
+        self._retries: dict[int, Retry] = {}
 
     def __contains__(self, thread: int) -> bool:
         """Return True if this thread is retrying a system call. Its requests must then be passed to `on_request`."""
@@ -78,7 +78,7 @@ class Retries:
         if retry is not None and retry.requests_left is not None:
             retry.ended = True  # the same request may call this again
             return False
-        self._retries[thread] = _Retry(path)
+        self._retries[thread] = Retry(path)
         if len(self._retries) > _MAX_THREADS:
             del self._retries[next(iter(self._retries))]
         return True

@@ -1,8 +1,10 @@
 """Determines from measurements whether a network is suitable for a cluster, and gives advice.
 
-Latency should be below 5 ms, because every message waits for the token, which visits all members in turn. Above 10 ms,
-a cluster of more than three nodes is unlikely to work. Lost packets are resent, but if one in ten is lost, the link
-repeatedly goes down. If packets occasionally take more than 50 ms, other traffic is probably using the same network.
+Latency should be below 5 ms, because every message waits for the token, which visits all members in turn. A slower
+network works too, because the cluster adapts its timeouts, but writes take longer and failures are detected later.
+
+Lost packets are resent, but if one in ten is lost, the link repeatedly goes down. If packets occasionally take more
+than 50 ms, other traffic is probably using the same network.
 """
 
 from __future__ import annotations
@@ -17,8 +19,6 @@ from clusterd.text import format_milliseconds, format_percent, join_names
 from transport.link.mtu import SAFE_V4, SAFE_V6
 
 GOOD_LATENCY, HIGH_LATENCY = 0.005, 0.010
-SMALL_CLUSTER = 3
-"""Size of the largest cluster that may work with a latency above HIGH_LATENCY."""
 HIGH_LOSS = 0.1
 HIGH_MAX_LATENCY = 0.050
 
@@ -85,6 +85,12 @@ def _problem(
     return LinkProblem(**found, link=link, nodes=names, command=command)
 
 
+def timeout_problem(text: str, remedy: str) -> LinkProblem:
+    """Return the problem of a host that is too far away for timeouts that the cluster cannot raise."""
+    fix = f"On a member, run `clusterctl fs edit corosync.conf`, and {remedy}."
+    return {**_problem("error", None, [], f"With this host, {text}.", fix), "code": "network_too_slow"}
+
+
 def _opens(addresses: Iterable[str]) -> str:
     """Return the command that opens the ports of these addresses in the firewall."""
     ports = sorted({port_of(address) for address in addresses})
@@ -135,18 +141,13 @@ def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Link
 
 def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
     high = [row for row in rows if (row["latency_s"] or 0.0) > HIGH_LATENCY]
-    middling = [row for row in rows if GOOD_LATENCY < (row["latency_s"] or 0.0) <= HIGH_LATENCY]
-    wanted = f"a cluster needs less than {format_milliseconds(GOOD_LATENCY)}"
-    if high:
-        message = f"is slow: latency {format_milliseconds(max(row['latency_s'] or 0.0 for row in high))}; {wanted}."
-        if nodes is not None and nodes > SMALL_CLUSTER:
-            yield _problem("error", link, high, message, f"With {nodes} nodes, this is unlikely to work.")
-        else:
-            yield _problem("warning", link, high, message, f"It may work with up to {SMALL_CLUSTER} nodes.")
-    if middling:
-        latency = format_milliseconds(max(row["latency_s"] or 0.0 for row in middling))
-        message = f"is slightly slow: latency {latency}; {wanted}."
-        yield _problem("warning", link, middling, message, "It should work, but writes become slower with each node.")
+    slow = [row for row in rows if (row["latency_s"] or 0.0) > GOOD_LATENCY]
+    if slow:
+        latency = max(row["latency_s"] or 0.0 for row in slow)
+        message = f"is {'slow' if high else 'slightly slow'}: latency {format_milliseconds(latency)}."
+        write = format_milliseconds(latency * max(2, nodes or 0) / 2)  # half a round trip from each node to the next
+        advice = f"It works, but with {nodes or 'two'} nodes, a write may take {write}."
+        yield _problem("warning", link, slow, message, advice)
     late = [row for row in rows if (row["latency_max_s"] or 0.0) > HIGH_MAX_LATENCY and row not in high]
     if late:
         slowest = max(row["latency_max_s"] or 0.0 for row in late)

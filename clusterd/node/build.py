@@ -9,7 +9,7 @@ from cfs.events import StoreSettings
 from cfs.log.disk_requests import StoreImage
 from cfs.node_status.service import NodeStatus
 from cfs.replica import Replica
-from clusterd.config.schema import ClusterConfig
+from clusterd.config.schema import ClusterConfig, with_chosen_token
 from clusterd.node.node import Node
 from clusterd.node.parts import Parts
 from clusterd.reconfig.active_config import ActiveConfig, LoadConfig, LoadedConfig
@@ -71,6 +71,8 @@ def build_node(
 
     Raises BadArgument if an identity in the nodelist is not a valid key.
     """
+    chosen = remembered.prepared.timeouts.token
+    loaded = replace(loaded, config=with_chosen_token(loaded.config, chosen))
     if alone:
         loaded = replace(loaded, config=local_mode_config(loaded.config))
     config = loaded.config
@@ -82,6 +84,7 @@ def build_node(
     settings = StoreSettings(config.durability == "disk", local_mode=alone, absent=absent, standalone=standalone)
     replica = Replica(me, remembered.store, settings, entropy, now, log)
     replica.set_nodes({me: 1} if alone else config.votes, now)
+    replica.set_token_timeout(transport.totem.token, now)
     ring_seq = max(remembered.ring_seq, replica.highest_ring_seq)
     security = PacketProtection(me, private_key, peers, keyring, entropy, now, log, birth=ring_seq)
     remembered.removals.forget(transport.nodes)
@@ -104,6 +107,7 @@ def build_node(
         ),
         first_fragment=int.from_bytes(entropy(4), "big"),
     )
+    endpoint.srp.set_sites(transport.sites, now)
     for link in transport.links if alone else ():
         endpoint.set_link_disabled(link, LOCAL_MODE_REASON, now)
     saved = remembered.quorum or SavedState()
@@ -115,6 +119,7 @@ def build_node(
         return votequorum.reason_against(options)
 
     active_config = ActiveConfig(loaded, load, keyring, objection, date, entropy, log)
+    active_config.set_chosen_token(chosen)
     nodestatus = NodeStatus(me, config.votes, log)
     context = NodeContext(me, endpoint, votequorum, replica, nodestatus, active_config, entropy, log)
     return Node(Parts(context, remembered.removals, remembered.prepared, remembered.trial, now), log)

@@ -12,8 +12,10 @@ SYNC, QUORUM, STORE, GROUPS, CONFIG, STATUS = 1, 2, 3, 4, 5, 6
 """Channel numbers. The first byte of every message on the ring is its channel. Nodes ignore unknown channels."""
 STOP = 7
 """The channel of requests to stop a node (stop_request.py). No service belongs to it."""
-DEVICE = 0
-"""The place of the quorum device among the services. It sends no messages on the ring."""
+TIMEOUTS = 9
+"""The channel on which the members choose their timeouts (timeouts.py)."""
+DEVICE, STANDBY = 0, -1
+"""The places of the quorum device and of standby.py among the services. They send no messages on the ring."""
 
 
 class Outbox:

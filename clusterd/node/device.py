@@ -19,6 +19,7 @@ from quorum.device.client import DeviceClient
 from quorum.device.client_events import ShellRequest, VoteChanged
 from quorum.device.types import Algorithm
 from quorum.events import Verdict
+from transport.config import TotemConfig
 from transport.errors import Refused
 from transport.events import ConfigurationChange
 from transport.ids import NO_RING
@@ -43,6 +44,7 @@ class NodeDevice(Service):
         self._context = context
         self._votequorum, self._replica = context.votequorum, context.replica
         self._away = False
+        self._is_refused = False  # in the current ring, by the arbiter or by the loss of the connection
         self.removed_since: float | None = None
         self._change: ConfigurationChange | None = None
         self._store_vote: tuple[DeviceVote, object] | None = None  # the vote that the store has received
@@ -56,13 +58,25 @@ class NodeDevice(Service):
         self.removed_since = None
         self._update_client(config, now)
 
+    def prepare_for(self, totem: TotemConfig, now: float) -> bool:
+        """Tell the arbiter about timeouts that this node is about to use. Return True once it may use them.
+
+        With longer ones, the members may count a vote that this node has shared for longer after it is lost.
+        """
+        if self.client is not None:
+            self.client.set_hold(max(_hold(totem), _hold(self._context.active_config.config.transport.totem)), now)
+        return self.client is None or self.client.is_hold_known
+
+    def on_timing_changed(self, now: float) -> None:
+        if self.client is not None:
+            self.client.set_hold(_hold(self._context.active_config.config.transport.totem), now)
+
     def _update_client(self, config: ClusterConfig, now: float) -> None:
         self._replica.set_device(config.device is not None, now)
         if config.device is None or self._away or self.removed_since is not None:
-            self.close(now)
+            self._close(now)
             return
-        context, totem = self._context, config.transport.totem
-        hold = 2 * (totem.token + totem.consensus)  # a ring delivers a message in this time, or a new one forms
+        context, hold = self._context, _hold(config.transport.totem)
         if self.client is None:
             name, lease = config.cluster_name, self._votequorum.has_ring_lease
             self.client = DeviceClient(context.me, name, config.device, hold, lease, context.entropy, now, context.log)
@@ -73,7 +87,7 @@ class NodeDevice(Service):
 
     def on_configuration(self, change: ConfigurationChange, now: float) -> None:
         """Report a new ring to the arbiter. A vote for the previous ring does not carry over."""
-        self._change, self._store_vote = change, None
+        self._change, self._store_vote, self._is_refused = change, None, False
         if self.client is not None:
             self.client.set_membership(change.ring_id, change.members, None, now)
 
@@ -91,7 +105,7 @@ class NodeDevice(Service):
             self.client.set_quorum(verdict.quorate, verdict.members, list(configured), now)
 
     def set_away(self, away: bool, now: float) -> None:
-        """Set whether this node has left the ring because of its disk (give_way.py).
+        """Set whether this node has left the ring, for good or because of its disk (give_way.py).
 
         While away, the node is disconnected from the arbiter, so that the arbiter cannot vote for it.
         """
@@ -114,7 +128,7 @@ class NodeDevice(Service):
         if had_client and self.client is None:  # or the barrier of the next ring would wait for a vote
             self._votequorum.set_device(registered=True, alive=False, cast=False, name=NAME, ring_id=NO_RING, now=now)
 
-    def close(self, now: float) -> None:
+    def _close(self, now: float) -> None:
         """Close the connection to the arbiter, because this node is leaving or no longer has an arbiter."""
         if self.client is not None:
             self.client.close(now)
@@ -136,6 +150,12 @@ class NodeDevice(Service):
         return answer is not None and answer.record == claim.record
 
     # -- output ----------------------------------------------------------------------------------------------
+
+    @property
+    def is_deciding(self) -> bool:
+        """True if the arbiter is connected, and has neither voted for the current ring nor refused it."""
+        vote = None if self.client is None else self.client.vote
+        return vote is not None and vote.connected and not vote.cast and not self._is_refused
 
     def next_timeout(self) -> float | None:
         return None if self.client is None else self.client.next_timeout()
@@ -166,6 +186,7 @@ class NodeDevice(Service):
         if self._context.active_config.config.device is None:
             return  # votequorum has already removed the device
         if vote.broken:
+            self._is_refused = True
             self._replica.on_device_trouble(now)
         try:
             self._votequorum.set_device(
@@ -213,3 +234,8 @@ class NodeDevice(Service):
         device = self._context.active_config.config.device
         informs = device is not None and device.algorithm == Algorithm.FFSPLIT
         return DeviceVote.FOREIGN if informs else DeviceVote.UNANNOUNCED
+
+
+def _hold(totem: TotemConfig) -> float:
+    """Return the seconds in which a ring delivers a message, or a new one forms."""
+    return 2 * (totem.token + totem.consensus)

@@ -43,6 +43,21 @@ class LeaseUpdate:
     refused: ClusterError | None = None
 
 
+@dataclass(frozen=True, slots=True)
+class PowerOff:
+    """Requests that this node's host powers off. The node keeps running until the host stops its daemon.
+
+    reason: a sentence for the log.
+    """
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class ShutdownProgress:
+    """Reports that a shutdown of the cluster has advanced, or has lasted another second (shutdown.py)."""
+
+
 NodeEvent = (
     StoreEvent
     | SaveState
@@ -62,6 +77,8 @@ NodeEvent = (
     | ChangeConcluded
     | SnapshotRestored
     | StopRequested
+    | PowerOff
+    | ShutdownProgress
     | TrialStarted
     | TrialEnded
     | AddressesChanged

@@ -2,7 +2,7 @@
 
 In a two-node cluster, both members must store each write. So a running node with a failed disk blocks the other node,
 although a crashed node would not. The node therefore *gives way*: it gives up its quorum and the arbiter's vote, and
-forms a ring of its own. The other nodes see an ordinary node failure, so no protocol needs a special case for it.
+forms a ring of its own. The other nodes see an ordinary node failure, but keep their verdicts (standby.py).
 Giving way requires no disk write. For the rules, see docs/internals/store-protocol.md, "Giving way".
 
 A node that gives way loses its locks and protected guests. So it gives way only if the other nodes could then write. It
@@ -18,6 +18,7 @@ from enum import IntEnum
 from math import inf
 
 from clusterd.node.device import NodeDevice
+from clusterd.node.standby import Standby
 from clusterd.reconfig.context import NodeContext
 from transport.events import PeerMessage
 from transport.ids import NodeId
@@ -79,13 +80,16 @@ class GiveWay:
     would_help: returns True if the members with working disks could write in a ring of their own.
     """
 
-    def __init__(self, context: NodeContext, device: NodeDevice, would_help: Callable[[], bool], now: float) -> None:
+    def __init__(
+        self, context: NodeContext, device: NodeDevice, standby: Standby, would_help: Callable[[], bool], now: float
+    ) -> None:
         self._context = context
         self._replica, self._endpoint = context.replica, context.endpoint
         self._device = device
+        self._standby = standby
         self._would_help = would_help
         self._absence: _Absence | None = None
-        self._failed = False
+        self._failed = self._is_stopped = False
         self._changed_at = -inf  # when `_failed` changed
         self._trouble_since = -inf  # a disk that works only for moments stays in the same trouble
         self._hold, self._returned_at = 0.0, -inf
@@ -115,6 +119,10 @@ class GiveWay:
 
     # -- input -----------------------------------------------------------------------------------------------
 
+    def stop(self) -> None:
+        """Neither leave nor rejoin the ring from now on, because the cluster is shutting down."""
+        self._is_stopped = True
+
     def on_store_status(self, now: float) -> None:
         failed = bool(self._replica.disk_trouble())
         if failed == self._failed:
@@ -139,11 +147,11 @@ class GiveWay:
             self._outside[sender] = Notice(kind), now + _NOTICE_VALID
             if sender not in self._endpoint.srp.members:
                 self._send(sender, self._answer_to(sender), now)
-        elif self._absence is not None:
+        elif self._absence is not None and not self._is_stopped:
             self._on_answer(self._absence, kind, now)
 
     def next_timeout(self) -> float:
-        return min(self._check_at, self._probe_at)
+        return inf if self._is_stopped else min(self._check_at, self._probe_at)
 
     def handle_timeout(self, now: float) -> None:
         if now >= self._probe_at:
@@ -177,6 +185,7 @@ class GiveWay:
             "node: giving way, so that the other nodes can write: "
             f"this node returns once its disk has worked for {self._hold:g} s"
         )
+        self._standby.start(now, delay=self._context.active_config.config.transport.totem.token)
         self._set_away(True, now)
 
     def _on_answer(self, absence: _Absence, kind: int, now: float) -> None:
@@ -195,6 +204,7 @@ class GiveWay:
     def _return(self, reason: str, now: float) -> None:
         self._absence, self._returned_at = None, now
         self._context.log.info(f"node: returning to the ring: {reason}")
+        self._standby.stop()
         self._set_away(False, now)
 
     def _set_away(self, away: bool, now: float) -> None:

@@ -208,8 +208,8 @@ class LeaseRequests:
                 self._wait_or_refuse(request, cannot, now)
 
     def _wait_or_refuse(self, request: _Request, cannot: ClusterError, now: float) -> None:
-        """Refuse the request if the store does not become writable within OPENING seconds."""
-        if request.deadline is None:
+        """Refuse the request if the store does not become writable within OPENING seconds, and is not reopening."""
+        if request.deadline is None or (request.deadline and self._replica.is_reopening(now)):
             request.deadline = now + OPENING
         if now >= request.deadline:
             self._refuse(request, cannot)

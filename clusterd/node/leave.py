@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from cfs.replica import Replica
 from clusterd.node.channels import Outbox
+from clusterd.node.standby import LONGEST
 from transport.core import earliest
+from transport.ids import RingId
 from transport.totem.srp import Srp
 
 GOODBYE_WAIT = 0.2
@@ -12,6 +14,8 @@ GOODBYE_WAIT = 0.2
 OUTCOMES_WAIT = 0.05
 """Maximum seconds to wait for the outcomes of pending writes. They usually arrive within milliseconds, and leaving
 takes less than 0.1 s in total."""
+LEAVE_TIMEOUT = GOODBYE_WAIT + LONGEST
+"""Maximum seconds until the process may exit, if the other members have to wait for the arbiter (standby.py)."""
 
 
 class RingLeave:
@@ -25,6 +29,7 @@ class RingLeave:
         """
         self._replica = replica
         self._farewell = farewell
+        self._last_message: tuple[RingId, int] | None = None  # its ring and sequence number
         self._outcomes_until: float | None = now + OUTCOMES_WAIT
         self._goodbye_at = now + GOODBYE_WAIT
 
@@ -49,4 +54,7 @@ class RingLeave:
         if srp.backlog_bytes or outbox.waiting or self._replica.has_pending:
             return False
         # If the leave notice overtook this node's last message, the ring would end without that message.
-        return not self._farewell or not any(srp.lag(member) for member in srp.members)
+        if self._last_message is None or self._last_message[0] != srp.ring_id:
+            self._last_message = srp.ring_id, srp.seq
+        later = srp.seq - self._last_message[1]  # under steady traffic, some member always lacks the newest message
+        return not self._farewell or all(srp.lag(member) <= later for member in srp.members)

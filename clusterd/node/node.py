@@ -21,6 +21,7 @@ from clusterd.node.parts import Parts
 from clusterd.node.router import Router
 from clusterd.node.tolerance import Tolerance
 from clusterd.reconfig.agreement import ChangeKind
+from quorum.reasons import SHUTTING_DOWN
 from transport.core import Log, sooner
 from transport.endpoint import Transmit
 from transport.errors import NoQuorum, QueueFull
@@ -58,12 +59,15 @@ class Node:
         self.groups = parts.groups
         self.device = parts.device
         self.give_way = parts.give_way
+        self.shutdown = parts.shutdown
+        self.sleep = parts.sleep
+        self.timeouts = parts.timeouts
         self.agreement = parts.reconfig.agreement
         self.trial_coordinator = parts.reconfig.trial_coordinator
         self.key_rotation = parts.reconfig.key_rotation
         self.router = Router(parts, self._on_own_message)
         self.left = False
-        """True once the leave notice has been sent and the process may exit."""
+        """True once the leave notice has been sent and no member needs this process any more, so it may exit."""
         self._events = parts.events
         self._log = log
         self._leave: RingLeave | None = None
@@ -194,7 +198,9 @@ class Node:
         return change_id
 
     def require_quorum(self, now: float) -> None:
-        """Raise NoQuorum if this node has no quorum."""
+        """Raise NoQuorum if this node has no quorum, or the cluster is shutting down."""
+        if self.shutdown.is_active:
+            raise NoQuorum(SHUTTING_DOWN)
         if not self.quorate(now):
             raise NoQuorum("this node has no quorum: the cluster cannot be changed from here")
 
@@ -270,16 +276,26 @@ class Node:
         self.parts.outbox.send(STOP, stop_request.encode(node, reason))
         self._route_all(now)
 
+    def shut_down(self, seconds: float, now: float) -> None:
+        """Shut down this node and all that it reaches, within `seconds`. A PowerOff event follows on each of them."""
+        self.router.check_lease(now)
+        self.shutdown.begin(seconds, now)
+        self._route_all(now)
+
     def leave(self, now: float) -> None:
-        """Leave the ring cleanly. `left` becomes True once the leave notice has been sent.
+        """Leave the ring cleanly. `left` becomes True once the process may exit, at most LEAVE_TIMEOUT seconds later.
 
         With allow_downscale, an ordered message first notifies the other members that this node's votes no longer
         count. A stalled ring delays the departure by at most GOODBYE_WAIT seconds. Outcomes of pending writes are still
-        reported if they arrive within OUTCOMES_WAIT seconds. New writes are refused.
+        reported if they arrive within OUTCOMES_WAIT seconds. New writes are refused. A second call has no effect.
         """
+        if self._leave is not None or self.endpoint.srp.left:
+            return
         self._sender_waits = False  # the leave notice would replace frames that have been ordered, but not yet sealed
+        self.sleep.stop()
         self.replica.prepare_leave(now)
-        self._leave = RingLeave(self.replica, self.votequorum.prepare_leave(), now)
+        farewell = not self.shutdown.is_active and self.votequorum.prepare_leave()
+        self._leave = RingLeave(self.replica, farewell, now)
         self._route_all(now)
 
     def pump(self, now: float) -> None:
@@ -396,6 +412,11 @@ class Node:
             self._finish_leave(now)
         if self.endpoint.running and now >= self.give_way.next_timeout():
             self.give_way.handle_timeout(now)
+        sleep_at = self.sleep.next_timeout()
+        if sleep_at is not None and now >= sleep_at:
+            self.sleep.handle_timeout(now)
+        if now >= self.shutdown.next_timeout():
+            self.shutdown.handle_timeout(now)
         check_at = self.parts.snapshot_detector.next_timeout()
         if check_at is not None and now >= check_at:
             self.parts.check_restored(now)
@@ -414,6 +435,9 @@ class Node:
         """Process the events that follow an input to the endpoint or the store, using the fast path if possible."""
         if not self.router.route_frequent(now, store_input) or self._room_wanted or self._leave is not None:
             self._route_all(now)
+        if now >= self.timeouts.due:
+            self.timeouts.handle_timeout(now)
+            self._route_all(now)
 
     def _route_all(self, now: float) -> None:
         """Process the pending events of all components.
@@ -424,7 +448,7 @@ class Node:
         if self._room_wanted and self.group_room():
             self._events.append(GroupRoom())
         srp = self.endpoint.srp
-        self.left = srp.left
+        self.left = srp.left and not self.parts.standby.is_active
         if self._leave is not None and self._leave.may_leave(srp, self.parts.outbox):
             self._finish_leave(now)
 
@@ -435,8 +459,9 @@ class Node:
     def _finish_leave(self, now: float) -> None:
         self._leave = None
         self.replica.on_left(now)
+        self.parts.standby.start(now)
         self.votequorum.on_leave()
-        self.device.close(now)
+        self.device.set_away(True, now)
         self.router.drain(QUORUM, now)
         self.endpoint.leave(now)
         self._route_all(now)

@@ -10,14 +10,19 @@ from collections import deque
 from cfs.events import Claim, StatusChanged
 from cfs.node_status.service import STORE_STATE_KEY
 from clusterd.node import stop_request, votes_view
-from clusterd.node.channels import CONFIG, DEVICE, GROUPS, QUORUM, STATUS, STORE, Outbox
+from clusterd.node.channels import CONFIG, DEVICE, GROUPS, QUORUM, STANDBY, STATUS, STORE, TIMEOUTS, Outbox
 from clusterd.node.device import NodeDevice
 from clusterd.node.events import NodeEvent
 from clusterd.node.give_way import GiveWay
 from clusterd.node.housekeeping import Housekeeping
 from clusterd.node.restored_snapshot import SnapshotDetector, SnapshotRestored
+from clusterd.node.shutdown import Shutdown
+from clusterd.node.sleep import Sleep
+from clusterd.node.standby import Standby
+from clusterd.node.timeouts import Timeouts
 from clusterd.node.tolerance import TolerancePredictor
 from clusterd.reconfig.active_config import ConfigApplied
+from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.context import NodeContext
 from clusterd.reconfig.service import ReconfigService
 from clusterd.records.prepared import PreparedChanges
@@ -56,14 +61,21 @@ class Parts:
         self.snapshot_detector = SnapshotDetector(context.me)
         self.groups = Groups(context.me, context.log)
         self.device = NodeDevice(context, now)
+        self.timeouts = Timeouts(context, self.reconfig, self.device, prepared, now)
         self.predictor = TolerancePredictor(context)
-        self.give_way = GiveWay(context, self.device, self.predictor.would_write_without_failed_disks, now)
+        self.sleep = Sleep(context, self.reconfig, self.events)
+        self.standby = Standby(context, self.device)
+        would_help = self.predictor.would_write_without_failed_disks
+        self.give_way = GiveWay(context, self.device, self.standby, would_help, now)
+        self.shutdown = Shutdown(context, self.device, self.give_way, self.sleep, self.events)
         self.services: dict[int, Service] = {
             GROUPS: self.groups,  # first, because corosync reports departed members before the verdict
             QUORUM: self.votequorum,
             STORE: self.replica,
             DEVICE: self.device,
+            STANDBY: self.standby,
             CONFIG: self.reconfig,
+            TIMEOUTS: self.timeouts,
             STATUS: self.node_status,  # last, because it sends only while no other service has anything to send
         }
         """Channel -> service, in the order in which the services handle each event."""
@@ -76,21 +88,30 @@ class Parts:
             *(service.next_timeout() for service in self.services.values() if service is not self.replica),
             self.snapshot_detector.next_timeout(),
             self.housekeeping.next_timeout(),
+            self.shutdown.next_timeout() if self.shutdown.is_active else None,
+            self.sleep.next_timeout(),
             self.give_way.next_timeout() if self.endpoint.running else None,
         )
 
     def on_verdict(self, verdict: Verdict, now: float) -> None:
         self.housekeeping.on_verdict(verdict)
+        self.timeouts.policy.on_verdict(verdict.quorate, now)
         self.replica.set_quorate(verdict.quorate, now, refusal_reason(verdict))
         # When votequorum lowers the expected votes, the store's voter set follows through the log, one node at a time.
         lowered = verdict.quorate and self.votequorum.has_lowered_expected_votes
         self.replica.lower_voter_set(frozenset(verdict.members) if lowered else None, now)
         self.device.on_verdict(verdict, now)
         votes_view.publish(self.node_status, verdict, self.active_config.config.quorum, now)
+        self.sleep.on_verdict(verdict.members, now)
         self.events.append(verdict)
 
     def on_config_applied(self, event: ConfigApplied, now: float) -> None:
         self.device.on_config(event.config, now)
+        self.sleep.on_config(now)
+        self.events.append(event)
+
+    def on_change_concluded(self, event: ChangeConcluded, now: float) -> None:
+        self.sleep.on_concluded(event, now)
         self.events.append(event)
 
     def on_claim(self, claim: Claim, now: float) -> None:

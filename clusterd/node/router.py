@@ -21,7 +21,11 @@ from clusterd.node.channels import CONFIG, GROUPS, QUORUM, STOP, STORE, SYNC
 from clusterd.node.give_way import FIRST_BYTE as NOTICE
 from clusterd.node.housekeeping import concerns_housekeeping
 from clusterd.node.parts import Parts
+from clusterd.node.shutdown import FIRST_BYTE as SHUTDOWN
+from clusterd.node.standby import FIRST_BYTE as STANDBY
+from clusterd.node.timeouts import FIRST_BYTE as CHOICE
 from clusterd.reconfig.active_config import ConfigApplied
+from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.catchup import FIRST_BYTE as HANDOVER
 from quorum.votequorum import Verdict
 from transport.core import sooner
@@ -69,6 +73,7 @@ class Router:
         self._reactions: dict[type, Callable[[Any, float], None]] = {
             Verdict: self._on_verdict,
             ConfigApplied: parts.on_config_applied,
+            ChangeConcluded: parts.on_change_concluded,
             Claim: parts.on_claim,
             StatusChanged: self._on_store_status,
             TreeChanged: self._on_store_change,
@@ -196,6 +201,12 @@ class Router:
             self.drain(CONFIG, now)
         elif isinstance(event, PeerMessage) and event.payload[:1] == NOTICE:
             self._parts.give_way.on_peer_message(event, now)
+        elif isinstance(event, PeerMessage) and event.payload[:1] == STANDBY:
+            self._parts.standby.on_peer_message(event, now)
+        elif isinstance(event, PeerMessage) and event.payload[:1] == SHUTDOWN:
+            self._parts.shutdown.on_peer_message(event, now)
+        elif isinstance(event, PeerMessage) and event.payload[:1] == CHOICE:
+            self._parts.timeouts.on_peer_message(event, now)
         elif isinstance(event, RestoreSuspected):
             self._parts.on_restore_suspected(event, now)
         else:

@@ -69,6 +69,7 @@ class Tolerance:
     count:    the number of members that may fail at once, in any combination. A voting arbiter counts as a member.
     obstacle: the reason why `count` + 1 failures are not tolerated.
     concerns: the members that are responsible for `obstacle`; empty if no particular member is.
+    sites:    the sites whose members may all fail at once, if nothing else fails. The arbiter counts as elsewhere.
     """
 
     nodes: tuple[NodeId, ...] = ()
@@ -76,6 +77,7 @@ class Tolerance:
     count: int = 0
     obstacle: Obstacle = Obstacle.VOTES
     concerns: tuple[NodeId, ...] = ()
+    sites: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,10 +121,11 @@ class TolerancePredictor:
             return Tolerance(arbiter=None if config.device is None else False, obstacle=Obstacle.NO_WRITES)
         arbiter, numbers = self._arbiter(), self._numbers()
         yielding = frozenset(each for each in store.failed_disks if node.node_status.get_value(each, give_way.KEY))
-        facts = quorum, config.quorum, store, arbiter, numbers, yielding
+        sites = config.transport.sites
+        facts = quorum, config.quorum, store, arbiter, numbers, yielding, sites
         if facts != self._facts:
             self._facts = facts
-            self._tolerance = _Failures(node.votequorum.forecast(numbers), store, arbiter, yielding).tolerance()
+            self._tolerance = _Failures(node.votequorum.forecast(numbers), store, arbiter, yielding).tolerance(sites)
         return self._tolerance
 
     def would_write_without_failed_disks(self) -> bool:
@@ -185,7 +188,7 @@ class _Failures:
         self._arbiter = arbiter
         self._members = quorum.members
 
-    def tolerance(self) -> Tolerance:
+    def tolerance(self, sites: dict[NodeId, str]) -> Tolerance:
         kinds = self._kinds()
         nodes = tuple(sorted(node for kind in kinds for node in self._spare(kind)))
         arbiter = None if self._arbiter is None else self.obstacle([ARBITER]) is None
@@ -202,7 +205,23 @@ class _Failures:
                 too_many = middle
         found = [self.obstacle(lost) for lost in islice(_combinations(kinds, count + 1), _MOST_CASES)]
         obstacle = next((each for each in found if each is not None and each is not Obstacle.VOTES), Obstacle.VOTES)
-        return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle))
+        return Tolerance(nodes, arbiter, count, obstacle, self._concerns(obstacle), self._spare_sites(sites, count))
+
+    def _spare_sites(self, sites: dict[NodeId, str], count: int) -> tuple[str, ...]:
+        """Return the sites whose failure would not stop writes. A member without a site may or may not fail with it.
+
+        count: a number of members that may fail in any combination.
+        """
+        groups: dict[str, list[NodeId]] = {}
+        for node in self._members:
+            groups.setdefault(sites.get(node, ""), []).append(node)
+        anywhere = groups.pop("", [])
+        cases = {site: {tuple(nodes), (*nodes, *anywhere)} for site, nodes in groups.items()}
+        return tuple(
+            site
+            for site in sorted(cases)
+            if all(len(lost) <= count or self.obstacle(lost) is None for lost in cases[site])
+        )
 
     def _spare(self, kind: list[NodeId]) -> list[NodeId]:
         """Return the nodes in a group whose individual failure would not stop writes.

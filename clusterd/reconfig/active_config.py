@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from clusterd.config.newcomers import nodes_without_identity
 from clusterd.config.parser import ConfigError
@@ -19,12 +19,12 @@ from clusterd.config.reload import (
     renamed_nodes,
     replaced_nodes,
 )
-from clusterd.config.schema import ClusterConfig, NodeSelector, NotListed, load_config
+from clusterd.config.schema import ClusterConfig, NodeSelector, NotListed, load_config, with_chosen_token
 from clusterd.control.errors import ConfigRefused
 from clusterd.reconfig.agreement import ChangeKind
 from clusterd.records.key_files import new_secret
 from quorum.options import QuorumOptions
-from transport.config import NodeConfig
+from transport.config import DEFAULT_TOKEN, NodeConfig
 from transport.core import Entropy, Log
 from transport.errors import BadArgument, Refused
 from transport.ids import NodeId
@@ -106,7 +106,8 @@ class ActiveConfig:
         self.config = loaded.config
         self.date = date
         self.resolve = loaded.resolve
-        self._load = load
+        self._load_text = load
+        self._chosen_token = DEFAULT_TOKEN
         self._objection = objection
         self._keyring = keyring
         self._entropy = entropy
@@ -115,6 +116,14 @@ class ActiveConfig:
         self.judged = loaded
         """The most recently checked configuration that lists this node."""
         self._last_generation = 0  # the highest generation used on this node, so that no two secrets share a generation
+
+    def set_chosen_token(self, seconds: float) -> None:
+        """Use this token timeout in the active configuration and in all later ones, unless they set totem.token."""
+        self._chosen_token, self.config = seconds, with_chosen_token(self.config, seconds)
+
+    def _load(self, text: bytes, in_force: bool) -> LoadedConfig | None:
+        loaded = self._load_text(text, in_force)
+        return loaded and replace(loaded, config=with_chosen_token(loaded.config, self._chosen_token))
 
     def find_objections(self, kind: ChangeKind, body: bytes, in_force: bool) -> list[str] | None:
         """Return the objections to a change, or None if the change cannot be checked yet.

@@ -167,7 +167,7 @@ class Agreement:
         self._members: tuple[NodeId, ...] = ()
         self._ring_seq = 0
         self._recording: frozenset[NodeId] = frozenset()  # members that record their agreements on disk
-        self._receipt = 0
+        self._receipt = self._saved_receipt = 0
         self._change: _Change | None = None
         self._expected_sender: tuple[NodeId, int] | None = None  # the node that will send the active text; its version
         self._finishing: tuple[bytes, PreparedChange] | None = None  # id of a re-proposed change, and its record
@@ -304,15 +304,21 @@ class Agreement:
             changed = self._prepared.keep_active(self.version, self.text)
             if changed or not self._prepared.since:
                 self._prepared.since = self._prepared.since or self._ring_seq
-                self._write_records()
+                self.write_records()
         self._propose_again()
 
     def on_saved(self, receipt: int) -> None:
         """Handle the completion of a write that a Persist event requested."""
+        if self._receipt <= receipt < self._saved_receipt:
+            self._saved_receipt = receipt
         change = self._change
         if change is not None and receipt == change.writing:
             change.writing = 0
             self._vote(change, [])
+
+    def is_saved(self, receipt: int) -> bool:
+        """Return True if the write of `write_records` with this receipt, or a later one, is on disk."""
+        return self._saved_receipt <= receipt
 
     @property
     def pending_text(self) -> bytes:
@@ -362,20 +368,32 @@ class Agreement:
         """Multicast the newest key generation that a removed node may hold, without waiting for the next barrier."""
         self._multicast(_OUTSIDE, Writer().u64(self.outside).done())
 
-    def set_exclusion(self, seconds: float, now: float) -> None:
+    def set_exclusion(self, seconds: float, now: float, all_report: bool = False) -> None:
         """Set how soon this node may exclude an unresponsive node, and report that time to the other members.
 
         The members use this time to limit how long their quorum verdicts stay valid.
+
+        all_report: True if no member needs a new ring to report its own time, however long that takes.
         """
         self.exclusion = seconds
         if self._members and seconds != self._reported_exclusion:
-            self._reported_exclusion, self._exclusions_due = seconds, now + EXCLUSION_REPORT_TIMEOUT
+            self._reported_exclusion = seconds
+            self._exclusions_due = None if all_report else now + EXCLUSION_REPORT_TIMEOUT
             self._multicast(_EXCLUSION, Writer().u64(self._ring_seq).u32(round(seconds * 1000)).done())
 
     def _on_exclusion(self, sender: NodeId, ring_seq: int, seconds: float) -> None:
         if ring_seq == self._ring_seq and sender in self._members:  # otherwise sent in the previous ring
             self._exclusions[sender] = seconds
             self.events.append(self._exclusion_times())
+
+    @property
+    def shortest_exclusion(self) -> float:
+        """The shortest exclusion time that any member has reported, in seconds."""
+        return self._exclusion_times().shortest
+
+    def members_below(self, seconds: float) -> list[NodeId]:
+        """Return the members that have reported a shorter exclusion time than `seconds`, sorted."""
+        return sorted(node for node, time in self._exclusions.items() if time < seconds and node in self._members)
 
     def _exclusion_times(self) -> ExclusionTimes:
         known = [self.exclusion, *(time for time in self._exclusions.values() if time >= LEAST_EXCLUSION)]
@@ -458,7 +476,7 @@ class Agreement:
         if behind and holders[0] == self._me:
             self._multicast(_INFORM, Writer().u64(version).blob(self.text).done())
         if self._doubts.resolve(reports, self.version, self._members):
-            self._write_records()
+            self.write_records()
         self._propose_again()
         self._recording = frozenset(node for node, report in reports.items() if report.records)
         same = [node for node, report in reports.items() if report.version == version]
@@ -559,10 +577,10 @@ class Agreement:
         holders = tuple(node for node in change.members if node in listed and node in self._recording)
         prepared = PreparedChange(change.change_id, change.version, self._ring_seq, holders, change.body)
         self._prepared.add(prepared, self.version, self.text)
-        change.writing = self._write_records()
+        change.writing = self.write_records()
         return True
 
-    def _write_records(self) -> int:
+    def write_records(self) -> int:
         """Request a write of the changes that this node has agreed to. Return the receipt for the write.
 
         Receipts are negative, so that they cannot collide with those of the Totem ring.
@@ -577,7 +595,7 @@ class Agreement:
         others: True if other records have also been dropped, so the file must be written in any case.
         """
         if self._prepared.drop(change.change_id) or others:
-            self._write_records()
+            self.write_records()
 
     def _vote(self, change: _Change, reasons: list[str]) -> None:
         writer = Writer().raw(change.change_id).u8(min(len(reasons), 32))

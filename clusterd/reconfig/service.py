@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Set
 
 from clusterd.config.parser import ConfigError
-from clusterd.config.schema import NodeSelector, load_config
+from clusterd.config.schema import NodeSelector, load_config, with_chosen_token
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
 from clusterd.reconfig.agreement import Agreement, ApplyChange, ChangeKind, ExclusionTimes, KeysOutside, ReformRing
 from clusterd.reconfig.catchup import ConfigCatchup, SendToPeer
@@ -60,6 +60,8 @@ class ReconfigService(Service):
         self.events = context.events
         self._members: tuple[NodeId, ...] = ()  # of the ring
         self._now = 0.0
+        self.refusal = ""
+        """The reason why this node accepts no new configuration now; "" if it does."""
         self.draining = Drain(context.me, context.replica, lambda: active_config.config.votes)
         self.agreement = Agreement(
             context.me,
@@ -81,6 +83,8 @@ class ReconfigService(Service):
 
     def _judge(self, kind: ChangeKind, body: bytes, in_force: bool) -> list[str] | None:
         """Return the objections to a change, or None to postpone the vote (see agreement.Judge)."""
+        if self.refusal and kind is ChangeKind.CONFIG and not in_force:
+            return [self.refusal]
         reasons = self.trial_coordinator.find_objections(kind, body, in_force)
         if reasons != [] or kind is not ChangeKind.CONFIG or self.agreement.pending_text != body:
             return reasons
@@ -104,13 +108,23 @@ class ReconfigService(Service):
         texts = self._prepared.texts
         if self.trial_coordinator.trial.is_open:
             texts.append(self.trial_coordinator.trial.record.previous)
-        times = [0.0]
+        times = [self._prepared.exclusion]
         for text in texts:
             try:
-                times.append(load_config(text, NodeSelector(id=self._me), active=True).transport.totem.token)
+                config = load_config(text, NodeSelector(id=self._me), active=True)
             except ConfigError:
                 continue  # a change that this node could not have applied
+            times.append(with_chosen_token(config, self._prepared.timeouts.token).transport.totem.token)
         return max(times)
+
+    def use_chosen_token(self, seconds: float, now: float) -> None:
+        """Apply the token timeout that the cluster has chosen, unless totem.token is set. It must be on disk."""
+        before = self._active_config.config
+        self._active_config.set_chosen_token(seconds)
+        if self._active_config.config is not before:
+            self._votequorum.set_exclusion(self._active_config.config.quorum.t_excl, now)
+            self._replica.set_token_timeout(self._active_config.config.transport.totem.token, now)
+            self.trial_coordinator.update_timing(now)
 
     @property
     def removed(self) -> frozenset[NodeId]:
@@ -322,6 +336,7 @@ class ReconfigService(Service):
             self._endpoint.reconfigure(loaded.config.transport, loaded.resolve, now)
             self._votequorum.reconfigure(loaded.config.quorum, now, change.late)
             self.agreement.set_exclusion(loaded.config.transport.totem.token, now)
+            self._replica.set_token_timeout(loaded.config.transport.totem.token, now)
             self._replica.set_nodes(loaded.config.votes, now)
             self._nodestatus.set_nodes(loaded.config.votes)
             self.events.append(ConfigApplied(loaded.config, difference, initiator))

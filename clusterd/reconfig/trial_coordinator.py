@@ -270,9 +270,17 @@ class TrialCoordinator:
                 self.last = TrialEnded(version, kept=True, changed=self.changed, date=date)
                 self._events.append(self.last)
                 self._agreement.judge_again()
+                self._use_sites(self._active_config.config, now)
             else:
+                # The new sites may make the token's route too long for any ring, while pongs keep the quorum alive.
+                if (previous := self._active_config.load_previous(self.trial.record.previous)) is not None:
+                    self._use_sites(previous.config, now)
                 self._propose_rollback()
         self._agreement.trial = self.trial.record.state
+
+    def _use_sites(self, config: ClusterConfig, now: float) -> None:
+        self._endpoint.srp.set_sites(config.transport.sites, now)
+        self._endpoint.request_poll()
 
     def _propose_rollback(self) -> None:
         if self._agreement.pending_text:
@@ -296,6 +304,16 @@ class TrialCoordinator:
             self._active = transport, loaded.resolve
             if self._active_config.resolve == resolve:  # otherwise a trial uses the previous links, until it switches
                 self._switch_links(False, now)
+
+    def update_timing(self, now: float) -> None:
+        """Apply the timeouts that the cluster has chosen to the links in use, and report them to the members."""
+        transport, resolve = self._active = self._active_config.config.transport, self._active[1]
+        if self._active_config.resolve != resolve:
+            self._switch_links(True, now)
+            return
+        self._endpoint.reconfigure(transport, resolve, now)
+        self._agreement.set_exclusion(transport.totem.token, now, all_report=True)
+        self._endpoint.request_poll()
 
     def _switch_links(self, previous: bool, now: float) -> None:
         """Switch to the previous configuration's links, or back to those of the active configuration.

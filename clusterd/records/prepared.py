@@ -20,6 +20,7 @@ big-endian:
     for each change, oldest first:
         16-byte change id, u64 configuration version, u64 ring number,
         u16 number of holders, u16 node id of each holder, configuration text as a blob
+    once the cluster has chosen its timeouts: the choice (timeout_choice.py), u32 `exclusion` in ms
 """
 
 from __future__ import annotations
@@ -28,6 +29,7 @@ import hashlib
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from clusterd.records.timeout_choice import TimeoutChoice, read_choice
 from transport.codec import Reader, Writer
 from transport.errors import WireError
 from transport.ids import NodeId
@@ -64,10 +66,17 @@ class PreparedChanges:
 
     since: the sequence number of the first quorate ring that these records cover; 0 if there is none. This node may
            have agreed to changes in earlier rings, but lost those records when its disk was replaced.
+
+    The same file holds another promise: how long this node waits before it excludes a silent one.
+
+    timeouts:  the newest choice of the token timeout (clusterd/node/timeouts.py).
+    exclusion: a previous, longer timeout on which quorum leases may still rely, in seconds; 0.0 for none.
     """
 
     def __init__(self, since: int = 0, held: Iterable[PreparedChange] = ()) -> None:
         self.since = since
+        self.timeouts = TimeoutChoice()
+        self.exclusion = 0.0
         self._held = list(held)
 
     def in_doubt(self, version: int) -> list[PreparedChange]:
@@ -120,6 +129,8 @@ class PreparedChanges:
             for node in change.holders:
                 writer.u16(node)
             writer.blob(change.text)
+        if self.timeouts != TimeoutChoice():
+            writer.raw(self.timeouts.encode()).u32(round(self.exclusion * 1000))
         return writer.done()
 
 
@@ -135,4 +146,7 @@ def decode(data: bytes) -> PreparedChanges:
             raise WireError(f"invalid number of holders: {count}")
         holders = tuple(reader.u16() for _ in range(count))
         held.append(PreparedChange(change_id, version, ring_seq, holders, reader.blob(MAX_TEXT)))
-    return PreparedChanges(since, held)
+    prepared = PreparedChanges(since, held)
+    if reader.left:
+        prepared.timeouts, prepared.exclusion = read_choice(reader), reader.u32() / 1000
+    return prepared

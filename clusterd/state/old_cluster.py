@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from cfs.io import generations
@@ -24,7 +25,6 @@ from cfs.io.discarded import (
 )
 from cfs.io.history import HISTORY, remove_history
 from cfs.log.records import LogPosition
-from cfs.tree.guests import parse_guest_path
 from cfs.tree.state import TreeState
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
@@ -99,19 +99,19 @@ def quarantine_standalone_tree(paths: NodePaths, config: ClusterConfig, log: Log
         log.warning(f"this host was standalone until now: old files quarantined; to list them, run {command}")
 
 
-def find_guests(paths: NodePaths) -> dict[int, str]:
-    """Return the guests configured in the current tree, as id -> node. Raises OSError.
+def read_files(paths: NodePaths, is_wanted: Callable[[str], bool]) -> dict[str, bytes]:
+    """Return path -> content for the wanted files of the current tree, as far as it is intact. Raises OSError.
 
     The daemon must not be running.
     """
     root = paths.state / "store"
     with paths.owner_rights():
-        files = [
-            path
+        return {
+            path: bytes(entry.data)
             for number in generations.list_numbers(root)[-1:]
-            for path in read_tree(generations.generation_path(root, number))[0]
-        ]
-    return {guest.number: guest.node for guest in map(parse_guest_path, files) if guest is not None}
+            for path, entry in read_tree(generations.generation_path(root, number))[0].items()
+            if entry.type == "file" and entry.data is not None and is_wanted(path)
+        }
 
 
 def read_state(paths: NodePaths) -> TreeState | None:

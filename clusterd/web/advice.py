@@ -14,6 +14,7 @@ from clusterd.health.device_summary import (
     needed_holders,
     setup_command,
 )
+from clusterd.text import is_missing
 from clusterd.web.absence import silent_since
 
 
@@ -44,7 +45,7 @@ def find_missing(status: Status, links: Sequence[Link]) -> list[dict[str, Any]]:
     """
     if status["quorum"]["quorate"] or not is_in_cluster(status):
         return []
-    return [{**node, "silent_since": silent_since(node, links)} for node in status["nodes"] if not node["online"]]
+    return [{**node, "silent_since": silent_since(node, links)} for node in status["nodes"] if is_missing(node)]
 
 
 def describe_arbiter(status: Status) -> dict[str, Any] | None:

@@ -42,7 +42,7 @@ POLICY = "; ".join(
         "trusted-types clusterd",
     )
 )
-"""The Content-Security-Policy of all responses: everything comes from this node, and nothing is inline."""
+"""The Content-Security-Policy of all pages but consoles: everything comes from this node, and nothing is inline."""
 HEADERS = {
     "content-security-policy": POLICY,
     "cross-origin-opener-policy": "same-origin",

@@ -54,7 +54,7 @@ class Callers:
     """
 
     def __init__(self, path: str, on_admitted: Callable[[str], None]) -> None:
-        self._path = path
+        self.path = path
         self._on_admitted = on_admitted
 
     @contextlib.asynccontextmanager
@@ -64,14 +64,14 @@ class Callers:
         Raises NotLoggedIn if the request has no credential, and ClientError if the connection fails or is denied.
         """
         credential, address = credential_of(request), address_of(request)
-        async with AsyncClient(self._path, name="clusterd-web", credential=credential, origin=address) as client:
+        async with AsyncClient(self.path, name="clusterd-web", credential=credential, origin=address) as client:
             await client.connect()
             self._on_admitted(address)
             yield client
 
     async def wait_until_revoked(self, request: HTTPConnection, permission: str, timeout: float | None = None) -> bool:
         """Wait until the request's user loses `permission`. See `revocation.wait_until_revoked`."""
-        return await wait_until_revoked(self._path, credential_of(request), permission, timeout)
+        return await wait_until_revoked(self.path, credential_of(request), permission, timeout)
 
 
 def start_session(response: Response, ticket: str) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from markupsafe import Markup, escape
 
-from clusterd.text import describe_presence, format_duration, format_milliseconds, format_moment, format_size
+from clusterd.text import describe_presence, format_duration, format_milliseconds, format_moment, format_size, is_asleep
 
 UNKNOWN = "-"
 _NO_BREAK, _CLOCK = "\N{NO-BREAK SPACE}", "%H:%M:%S"
@@ -86,5 +86,6 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "size": size,
     "percent": percent,
     "presence": describe_presence,
+    "asleep": is_asleep,
     "with_code": with_code,
 }

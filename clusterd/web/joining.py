@@ -84,8 +84,8 @@ class JoinRoutes:
             names = await self.read_names()
         except ClientError as error:
             return error_response(error)
-        about = {"join": JOIN_VERSION, "version": __version__, "level": LEVEL, "time": time.time()}
-        return JSONResponse({**about, **names})
+        about = {"join": JOIN_VERSION, "version": __version__, "level": LEVEL, "belongings": True, "time": time.time()}
+        return JSONResponse({**about, **names, "site": True})  # a joining host may name its site
 
     async def _check(self, request: Request) -> Response:
         response = await _forward(self._client.join_check, JoinCheck, request, {"address": address_of(request)})

@@ -53,7 +53,7 @@ _ADDED_PAGES = tuple((next(iter(section.pages)), section.title) for section in a
 def render(request: Request, template: str, data: Mapping[str, Any], status: int = 200) -> Response:
     """Return a page, or its changed parts if the browser already shows it.
 
-    data: the template's variables.
+    data: the template's variables. If `policy` is among them, it replaces the Content-Security-Policy.
     """
     parts: dict[str, tuple[str, str]] = {}
 
@@ -78,7 +78,8 @@ def render(request: Request, template: str, data: Mapping[str, Any], status: int
     html = _ENVIRONMENT.get_template(template).render({**frame, **data})
     shown = request.headers.get("x-parts")
     if shown is None:
-        return HTMLResponse(html, status, headers=_HEADERS)
+        policy = {"content-security-policy": data["policy"]} if "policy" in data else {}
+        return HTMLResponse(html, status, headers=_HEADERS | policy)
     known = dict(one.partition("=")[::2] for one in shown.split(",")[:MAX_PARTS])
     changed = {name: [digest, text] for name, (digest, text) in parts.items() if known.get(name) != digest}
     return JSONResponse({"version": __version__, "parts": changed}, status, headers=_HEADERS)

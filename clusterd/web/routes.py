@@ -7,7 +7,7 @@ from functools import partial
 
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import BaseRoute, Route
+from starlette.routing import BaseRoute, Route, WebSocketRoute
 
 from clusterd.client import AsyncClient
 from clusterd.web.api import reference
@@ -43,6 +43,7 @@ def all_routes(
     login = LoginPage(service, commands, joining.read_names)
     dialogs = DIALOGS | {name: build for section in added_sections() for name, build in section.dialogs.items()}
     added = [(address, *page) for section in added_sections() for address, page in section.pages.items()]
+    sockets = [one for section in added_sections() for one in section.sockets.items()]
     changing = change.ChangePages(commands, Measurements(changes.notify), dialogs)
     dialog = Page(callers, service, "dialog.html", changing.load_dialog)
     account = Page(callers, service, "account.html", AccountPage(service).load)
@@ -76,6 +77,7 @@ def all_routes(
         Route("/outcome", outcome.close, methods=["POST"]),
         Route("/live", live),
         *Terminals(callers).routes,
+        *(WebSocketRoute(address, partial(serve, callers)) for address, serve in sockets),
         Route("/api/v1/", Page(callers, service, "api.html", reference.load).show),
         ApiRoute(path),
         *metrics.routes(callers),

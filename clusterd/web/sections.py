@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
@@ -10,6 +10,9 @@ from typing import TYPE_CHECKING, NamedTuple
 from clusterd.host import extensions
 
 if TYPE_CHECKING:
+    from starlette.websockets import WebSocket
+
+    from clusterd.web.callers import Callers
     from clusterd.web.dialogs.dialog import Build
     from clusterd.web.pages.page import Load
 
@@ -21,12 +24,14 @@ class Section(NamedTuple):
     pages:     maps each URL path to its template and to the function that loads the template's variables. The menu
                entry links to the first page.
     dialogs:   the section's dialogs, in the same format as in clusterd/web/dialogs/table.py.
+    sockets:   maps each URL path of a WebSocket to the function that serves it.
     """
 
     title: str
     templates: Path
     pages: Mapping[str, tuple[str, Load]]
     dialogs: Mapping[str, Build]
+    sockets: Mapping[str, Callable[[Callers, WebSocket], Awaitable[None]]]
 
 
 @cache

@@ -1,28 +1,26 @@
-"""Creates and destroys guests."""
+"""Creates, clones and destroys guests."""
 
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any, NamedTuple, TypedDict
+from typing import NamedTuple, TypedDict
 
 from clusterd.client import AsyncClient, ClientError, UsageError
-from clusterd.paths import STORAGES
-from clusterd.text import format_size
-from guests.admin.image_import import Source, examine_image, find_paths, write_image
+from guests.admin.move import DEFAULT_MAX_PAUSE, Transfer, migrate
 from guests.admin.session import Session
+from guests.admin.settings import send_settings
 from guests.cluster import numbers, tree
 from guests.cluster.overview import require_own_management
 from guests.config import counter
+from guests.config.editing import describe_new, parse_size
 from guests.config.guest_file import guest_path
-from guests.config.storage import Storages
 
 MEMORY_RANGE = (16, 1 << 24)
 """The least and the most memory of a new guest, in MiB."""
 CORES_RANGE = (1, 1024)
-_UNITS = {"M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _DEFAULTS = {"memory": "2048", "cpu": "x86-64-v2-AES"}
 _DEMO = {"name": "counter", "memory": "32", "kvm": "0", "vga": "none"}
 
@@ -75,63 +73,68 @@ class Reserved(TypedDict):
 def parse_disk(text: str) -> tuple[str, int]:
     """Convert `STORAGE:SIZE` to the storage and bytes. The size is in GiB, unless it ends with M or T."""
     storage, _, size = text.partition(":")
-    digits, unit = (size[:-1], _UNITS[size[-1]]) if size[-1:] in _UNITS else (size, _UNITS["G"])
-    if not (storage and digits.isascii() and digits.isdigit() and 0 < int(digits) * unit <= 1 << 50):
-        raise ValueError("expected STORAGE:SIZE, such as local:32 for 32 GiB")
-    return storage, int(digits) * unit
+    with suppress(ValueError):
+        if storage and (count := parse_size(size)):
+            return storage, count
+    raise ValueError("expected STORAGE:SIZE, such as local:32 for 32 GiB")
 
 
-async def create_guest(session: Session, vmid: int | None, node_name: str | None, new: NewGuest) -> Created:
-    """Create a guest and its disks. By default, it gets the next free number and belongs to this node."""
-    node, path = await tree.require_node(session.cluster, node_name), new.image
+async def create_guest(
+    session: Session, vmid: int | None, node_name: str | None, new: NewGuest, *, reads_files: bool = False
+) -> Created:
+    """Create a guest and its disks. By default, it gets the next free number and belongs to this node.
+
+    reads_files: see `send_settings`.
+    """
+    path = new.image
     if new.demo and path:
         raise UsageError("--demo and --import cannot be combined")
     with ExitStack() as opened:
         if new.demo:
             path = f"{opened.enter_context(tempfile.TemporaryDirectory())}/counter.raw"
             Path(path).write_bytes(counter.counter_disk())
-        if path and not node["local"]:
-            raise UsageError("an image can only be imported on the guest's node", f"run this command on {node['name']}")
-        source = examine_image(find_paths(session.cluster.path), path, opened) if path else None
-        order = _make_order(new, source)
-        vmid = int((await session.ask(node["name"], "create", vmid=vmid, order=order))["id"])
-        if source is not None:
-            await _import(session, source, vmid, node["name"], *order["disks"][0])
-            if not new.demo:
-                session.report(f"imported {source.path}: {format_size(source.size)}")
-    file = guest_path(node["name"], vmid)
-    session.report(f"created guest {vmid} on {node['name']}: {file}")
-    return {"id": vmid, "node": node["name"], "path": file}
+        disks = [f"{storage}:{size >> 20}M" for storage, size in new.disks] or ["local:0"] * bool(path)
+        if path:
+            disks[0] += f",import-from={path}"
+        given = {"name": new.name, "memory": new.memory, "cores": new.cores, "onboot": int(new.onboot)}
+        keys = {key: str(value) for key, value in given.items() if value} | ({"kvm": "0"} if new.emulate else {})
+        keys = (_DEMO if new.demo else _DEFAULTS) | keys
+        settings = describe_new(keys, disks, new.cdrom or "", [f"bridge={bridge}" for bridge in new.bridges])
+        return await define_guest(session, vmid, node_name, settings, reads_files=reads_files)
 
 
-def _make_order(new: NewGuest, source: Source | None) -> dict[str, Any]:
-    """Return the request that creates a guest, with the fields of the class Order (guests/service/creation.py)."""
-    given = {"name": new.name, "memory": new.memory, "cores": new.cores, "onboot": int(new.onboot)}
-    keys = {key: str(value) for key, value in given.items() if value} | ({"kvm": "0"} if new.emulate else {})
-    disks = list(new.disks)
-    if source is not None:
-        needed = -(-source.size >> 20) << 20
-        disks = disks or [("local", needed)]
-        if disks[0][1] < needed:
-            raise UsageError(f"the image needs a disk of {format_size(needed)}", "increase the size in --disk")
-    return {
-        "keys": (_DEMO if new.demo else _DEFAULTS) | keys,
-        "disks": disks,
-        "cdrom": new.cdrom or "",
-        "cards": [f"bridge={bridge}" for bridge in new.bridges],
-    }
+async def define_guest(
+    session: Session, vmid: int | None, node_name: str | None, settings: Mapping[str, str], *, reads_files: bool
+) -> Created:
+    """Create a guest with exactly these settings, apart from new UUIDs."""
+    node = (await tree.require_node(session.cluster, node_name))["name"]
+    done = await send_settings(session, tree.Guest(vmid or 0, node, 0), "define", settings, reads_files=reads_files)
+    session.report(f"created guest {done['id']} on {node}: {guest_path(node, done['id'])}")
+    return {"id": done["id"], "node": node, "path": guest_path(node, done["id"])}
 
 
-async def _import(session: Session, source: Source, vmid: int, node: str, storage_name: str, size: int) -> None:
-    """Write an image to a new guest's first disk. If that fails, destroy the guest."""
-    try:
-        storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, node)
-        write_image(find_paths(session.cluster.path), source, storages.new_volume(storage_name, vmid, 0), size)
-    except (ClientError, OSError, KeyboardInterrupt):
-        with suppress(ClientError):
-            guest = await session.read_guest(vmid)
-            await session.ask(guest.node, "destroy", quiet=True, vmid=vmid, revision=guest.revision)
-        raise
+async def clone_guest(
+    session: Session, vmid: int, new: int | None, node: str | None, *, name: str | None, full: bool, storage: str | None
+) -> Created:
+    """Clone a guest beside its original, and move the clone if `node` is given. See guests/service/cloning.py."""
+    guest = await session.read_guest(vmid)
+    await tree.require_node(session.cluster, node)
+    done = await session.ask_owner(guest, "clone", new=new, name=name, full=full, storage=storage)
+    session.report(f"created guest {done['id']} as a {'linked' if done['linked'] else 'full'} clone of guest {vmid}")
+    return await move_new_guest(session, done["id"], guest.node, node)
+
+
+async def move_new_guest(session: Session, vmid: int, node: str, wanted: str | None) -> Created:
+    """Move a guest that was just created on `node` to the wanted node, if that is another one."""
+    if wanted not in (None, node):
+        try:
+            node = (
+                await migrate(session, vmid, wanted or node, Transfer(DEFAULT_MAX_PAUSE), online=False, dry_run=False)
+            )["node"]
+        except ClientError as error:
+            error.hint = f"guest {vmid} is complete on {node}: run `clusterctl guest migrate {vmid} {wanted}`"
+            raise
+    return {"id": vmid, "node": node, "path": guest_path(node, vmid)}
 
 
 async def destroy_guest(

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, NamedTuple, TypedDict, cast
 
 from clusterd.admin.report import Report
-from clusterd.client import ClientError, Failed, UsageError
+from clusterd.client import ClientError, Conflict, Failed, UsageError
 from clusterd.paths import DATACENTER
 from clusterd.text import format_age
 from guests.admin.session import Session
@@ -17,6 +19,7 @@ from guests.cluster.orphans import read_takers
 from guests.cluster.overview import GuestRow, read_overview, read_reports
 from guests.cluster.tree import Guest
 from guests.config.options import read_workers
+from guests.config.placement import Rules
 
 DEFAULT_MAX_PAUSE = 2.0  # seconds
 
@@ -120,6 +123,10 @@ async def migrate(
     if moved["online"] and moved["type"] == "insecure":
         session.report.warn("insecure: anyone on that network can read the guest's memory")
     session.report(_describe_move(vmid, moved, dry_run))
+    for _, text in (await tree.read_rules(session.cluster)).objections(
+        vmid, node, await tree.read_owners(session.cluster)
+    ):
+        session.report.warn(text)
     return {"id": vmid, **moved, "dry_run": dry_run, "changed": not dry_run}
 
 
@@ -156,43 +163,86 @@ async def drain(session: Session, node: str, target: str | None, transfer: Trans
     await tree.catch_up(cluster)
     overview = await read_overview(cluster)
     rows = sorted((row for row in overview.guests if row["node"] == source), key=lambda row: -(row["memory_mib"] or 0))
-    free = {name: report.memory for name, report in overview.reports.items() if name != source}
+    closed = {source, *await tree.read_closed(cluster)}
+    free = {name: report.memory for name, report in overview.reports.items() if name not in closed}
     if target:
-        free = {(await tree.require_node(cluster, target))["name"]: 0}
+        free = {(await tree.require_node(cluster, target))["name"]: free.get(target, 1 << 40)}  # it gives the reason
+    needs = {row["id"]: 0 if row["state"] == "stopped" else row["memory_mib"] or 0 for row in rows}
+    owners = {row["id"]: row["node"] for row in overview.guests if row["node"] != source}
+    room = _Room(free, needs, owners, await tree.read_rules(cluster))
     workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, DATACENTER)).text))
 
+    turns = defaultdict[int, asyncio.Lock](asyncio.Lock)  # guests that belong together follow the first one
+
     async def move(row: GuestRow) -> DrainedGuest:
-        async with workers:
+        async with turns[min([row["id"], *room.rules.partners(row["id"], "together")])], workers:
             try:
-                moved = await _move_away(session, row, free, {**transfer._asdict(), "online": True, "dry_run": dry_run})
+                moved = await _move_away(session, row, room, {**transfer._asdict(), "online": True, "dry_run": dry_run})
             except ClientError as error:
                 session.report.warn(f"guest {row['id']}: {error.message}")
                 return {"id": row["id"], "node": None, "error": error.as_dict()}
         session.report(_describe_move(row["id"], moved, dry_run))
         return {"id": row["id"], "node": moved["node"], "error": None}
 
-    results = sorted(await asyncio.gather(*map(move, rows)), key=lambda result: result["id"])
+    results: list[DrainedGuest] = []
+    for templates in (False, True):  # they cannot leave their linked clones behind
+        results += await asyncio.gather(*(move(row) for row in rows if row["template"] == templates))
+    results.sort(key=lambda result: result["id"])
     if not any(result["error"] for result in results):
         session.report(f"{source} {'can be drained' if dry_run and rows else 'has no guests'}")
     return {"node": source, "dry_run": dry_run, "guests": results}
 
 
-async def _move_away(session: Session, row: GuestRow, free: dict[str, int], options: dict[str, Any]) -> _Route:
-    """Move a guest to the best node that can run it.
+class _Room(NamedTuple):
+    """The state of a drain, including the moves that are in progress.
 
-    free: node name -> free memory in MiB. This function subtracts the guest's memory from the chosen node's entry.
+    free:   node name -> free memory in MiB, for the nodes that may receive guests.
+    needs:  guest number -> MiB, for the guests to move.
+    owners: the node of each guest that is not on the drained node.
     """
-    holders = {copy["node"] for copy in row["copies"]}
-    refusal: ClientError = Failed("clusterd-guests is not running on any other node")
-    needed = 0 if row["state"] == "stopped" else row["memory_mib"] or 0
-    for node in sorted(free, key=lambda name: (name not in holders or free[name] < needed, -free[name], name)):
+
+    free: dict[str, int]
+    needs: dict[int, int]
+    owners: dict[int, str]
+    rules: Rules
+
+    def list_following(self, vmid: int) -> list[int]:
+        """Return the guests that belong together with a guest, and are still on the drained node."""
+        return [one for one in self.rules.partners(vmid, "together") if one in self.needs and one not in self.owners]
+
+    def find_obstacle(self, vmid: int, node: str) -> str:
+        """Return why a guest, with those that must follow it, does not belong on a node, or ""."""
+        group = vmid, *self.list_following(vmid)
+        if (needed := sum(self.needs[one] for one in group)) > max(0, self.free[node]):
+            return f"{needed} MiB of memory are needed, and {node} has {max(0, self.free[node])} MiB left"
+        return next((text for one in group for _, text in self.rules.objections(one, node, self.owners)), "")
+
+
+async def _move_away(session: Session, row: GuestRow, room: _Room, options: dict[str, Any]) -> _Route:
+    """Move a guest to the best node that can run it, and record that in `room`."""
+    vmid, free, holders = row["id"], room.free, {copy["node"] for copy in row["copies"]}
+    refusal: ClientError = Failed("every other node is in maintenance or offline, or does not run clusterd-guests")
+    for node in sorted(free, key=lambda name: (name not in holders, -free[name], name)):
         session.check_aborted()
-        free[node] -= needed
-        arguments: dict[str, Any] = {"vmid": row["id"], "node": node, "quiet": True}
+        if obstacle := room.find_obstacle(vmid, node):
+            refusal = Conflict(
+                obstacle, f"make room, or choose yourself with `clusterctl guest migrate {vmid} NODE --online`"
+            )
+            continue
+        free[node], room.owners[vmid] = free[node] - room.needs[vmid], node
+        arguments: dict[str, Any] = {"vmid": vmid, "node": node, "quiet": True}
         try:
-            checked = await session.ask(row["node"], "migrate", **arguments, wishes={**options, "dry_run": True})
+            check = partial(session.ask, row["node"], "migrate", **arguments, wishes={**options, "dry_run": True})
+            checked = await check()
+            for other in room.list_following(vmid):
+                try:
+                    await check(vmid=other)
+                except ClientError as error:
+                    error.message = f"it belongs together with guest {other}, which cannot follow: {error.message}"
+                    raise
         except ClientError as error:
-            free[node] += needed
+            free[node] += room.needs[vmid]
+            del room.owners[vmid]
             refusal = error
             continue
         session.check_aborted()
@@ -248,7 +298,8 @@ async def _choose_taker(session: Session, guest: Guest) -> str:
     me, reports = (await tree.require_node(session.cluster))["name"], await read_reports(session.cluster)
     able = await read_takers(session.cluster, guest) or list(reports)
     copies = {name: reports[name].copies.get(guest.vmid, 0) for name in able if name in reports}
-    return max(copies, key=lambda name: (copies[name], name == me), default=me)
+    closed = await tree.read_closed(session.cluster)
+    return max(copies, key=lambda name: (name not in closed, copies[name], name == me), default=me)
 
 
 def _report_findings(report: Report, source: str, target: str, found: dict[str, Any]) -> None:

@@ -6,10 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Literal, TypedDict
 
-from clusterd.client import ClientError, Failed
+from clusterd.client import ClientError, Conflict, Failed
 from clusterd.text import join_first
 from guests.admin.session import Session
 from guests.cluster import boot_order, tree
+from guests.config.machine import parse_machine
 
 _OUTCOMES = {
     "start": ("running", "is running"),
@@ -45,6 +46,18 @@ async def switch(
     changed = (await session.ask_owner(guest, operation, **arguments))["changed"]
     session.report(f"guest {vmid} {outcome} on {guest.node}{'' if changed else '; nothing was changed'}")
     return {"id": vmid, "node": guest.node, "state": state, "changed": changed}
+
+
+async def reboot(session: Session, vmid: int, timeout: int | None, start: str) -> Switched:
+    """Shut a running guest down and start it again, which applies its pending changes.
+
+    timeout: seconds to wait for the shutdown.
+    start:   the command line for starting the guest. It is suggested if the guest is not running.
+    """
+    parse_machine(vmid, (await session.read_guest(vmid)).text)  # an invalid file would leave it off
+    if not (await switch(session, vmid, "shutdown", timeout=timeout, force=False))["changed"]:
+        raise Conflict(f"guest {vmid} is not running", f"run `{start}`")
+    return await switch(session, vmid, "start")
 
 
 async def release(session: Session, confirm: Callable[[], Awaitable[None]], start: str, *, dry_run: bool) -> Released:
@@ -89,7 +102,7 @@ async def _start_in_order(session: Session, guests: list[tree.Guest]) -> list[in
         session.check_aborted()
         try:
             await session.ask(guest.node, "start", vmid=guest.vmid)
-            await asyncio.sleep(boot_order.startup_of(guest).up if guest != guests[-1] else 0)
+            await asyncio.sleep(boot_order.startup_of(guest.text).up if guest != guests[-1] else 0)
         except ClientError as error:
             session.report.warn(f"guest {guest.vmid} did not start: {error.message}")
             failed.append(guest.vmid)

@@ -12,7 +12,7 @@ from clusterd.auth.audit import describe_user
 from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange
-from guests.cluster.orphans import read_takers
+from guests.cluster.orphans import read_repair, read_takers
 from guests.cluster.overview import require_own_management
 from guests.cluster.tree import Guest
 
@@ -72,10 +72,20 @@ class Session:
         await self._membership.aclose()
         self._exchange = None
 
-    async def ask(self, name: str, operation: str, /, *, quiet: bool = False, **arguments: Any) -> dict[str, Any]:
+    async def ask(
+        self,
+        name: str,
+        operation: str,
+        /,
+        *,
+        quiet: bool = False,
+        fill: Callable[[dict[str, Any]], None] | None = None,
+        **arguments: Any,
+    ) -> dict[str, Any]:
         """Run an operation on the node `name`, and return its result.
 
         quiet: True to report only warnings, and no steps or progress.
+        fill:  writes to a new volume if the operation asks for that. It may block.
         """
         exchange, node = await self.join_group(), await tree.require_node(self.cluster, name)
         timeout = PROGRESS_TIMEOUT + (arguments.get("timeout") or 0)
@@ -89,6 +99,11 @@ class Session:
                 while (message := await _receive(call, operation, timeout)).kind != "done":
                     if message.kind in reporters:
                         reporters[message.kind](str(message.fields.get("text", "")))
+                    elif message.kind == "fill" and fill is not None:
+                        self.report.on_operations(0)  # so that Ctrl-C interrupts it
+                        fill(message.fields)
+                        self.report.on_operations(len(self._calls))
+                        await call.send("filled")
                 return message.fields
             finally:
                 self._calls.discard(call)
@@ -108,6 +123,8 @@ class Session:
             if takers := await read_takers(self.cluster, guest):
                 command = f"clusterctl guest take {guest.vmid} --from {guest.node} --to {takers[0]}"
                 error.hint = f"if it is off for good, run `{command}`"
+            elif repair := await read_repair(self.cluster, guest):
+                error.hint = f"bring {guest.node} back, or {repair}"
             raise
 
     def abort(self) -> None:

@@ -8,6 +8,7 @@ from clusterd.text import format_ids
 
 if TYPE_CHECKING:
     from guests.admin.move import Drained, Takeover
+    from guests.admin.placement import RuleRow
     from guests.admin.standby import Protected
 
 
@@ -34,3 +35,14 @@ def describe_protection(result: Protected, owner: str) -> list[str]:
     killed = f"Without quorum, it is paused, and killed after {result['patience_s']} s."
     restarted = f"If {owner} fails, {nodes} {offer if result['asks'] else f'restarts it after {after}'}."
     return [killed, restarted]
+
+
+def describe_rule(row: RuleRow) -> str:
+    """Describe where a guest may run, such as `only on hp1, hp2; apart from 101`."""
+    places = ", ".join([*row["nodes"], *(f"site {site}" for site in row["sites"])])
+    parts = {
+        "only on": places,
+        "together with": format_ids(row["together"], ""),
+        "apart from": format_ids(row["apart"], ""),
+    }
+    return "; ".join(f"{words} {listed}" for words, listed in parts.items() if listed) or "anywhere"

@@ -9,10 +9,12 @@ import termios
 import tty
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from typing import Any
 
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
-from clusterd.client import Conflict, UsageError
+from clusterd.client import ClientError, Conflict, Failed, NoDaemon, OutcomeUnknown, Timeout, UsageError
+from clusterd.host.waiting import Deadline
 from clusterd.text import printable
 from guests.admin.session import Session
 from guests.cli.runner import guest_id, with_session
@@ -22,6 +24,7 @@ from guests.cluster.calls import Call
 LEAVE = b"\x0f"  # Ctrl-O, as in Proxmox VE
 _RECENT, _ALL = 1024, 64 << 10  # bytes of earlier output: when attaching, and after a move
 _PIECE = 1024
+_MAX_WAIT, _RETRY = 180.0, 0.5  # seconds to wait for a service, and between two attempts
 
 
 @command
@@ -30,39 +33,77 @@ _PIECE = 1024
 async def console(ui: Terminal, session: Session, vmid: int) -> None:
     """Attach to a guest's serial port, on any node.
 
-    The console follows the guest when it moves. Press Ctrl-O to leave.
+    The console follows the guest when it moves, and waits for services that
+    restart. Press Ctrl-O to leave.
     """
     if ui.json:
         raise UsageError("a console has no --json")
-    guest, backlog = await session.read_guest(vmid), _RECENT
-    exchange, keys = await session.join_group(), asyncio.Queue[bytes](1)
+    guest, keys, screen = await session.read_guest(vmid), asyncio.Queue[bytes](1), _Screen(ui)
+    await session.join_group()
     ui.prepare_stream()
-    reading = asyncio.create_task(_read_keys(keys))
+    reading, waiting = asyncio.create_task(_read_keys(keys)), None
     with _raw_terminal() as is_terminal:
-        while True:
-            node = await tree.require_node(session.cluster, guest.node)
+        leave = f"press Ctrl-{'O' if is_terminal else 'C'} to leave"
+        while not reading.done():
             try:
-                async with exchange.call(node, "console", vmid=guest.vmid, backlog=backlog) as call:
-                    await call.expect("attached")
-                    _notify(f"guest {guest.vmid} on {guest.node}; press Ctrl-{'O' if is_terminal else 'C'} to leave")
-                    if not await _relay(ui, call, keys, reading):
-                        return
-            except Conflict:
-                if backlog == _RECENT:
+                exchange, node = await session.join_group(), await tree.require_node(session.cluster, guest.node)
+                try:
+                    async with exchange.call(
+                        node, "console", vmid=vmid, backlog=_ALL if screen.run else _RECENT
+                    ) as call:
+                        screen.on_attached(guest.node, await call.expect("attached"))
+                        _notify(f"guest {vmid} on {guest.node}; {leave}")
+                        waiting = None
+                        if not await _relay(screen, call, keys, reading):
+                            return
+                except Conflict:
+                    if not screen.run:
+                        raise
+                before, guest = guest.node, await session.read_guest(vmid)
+                if guest.node == before:
+                    _notify(f"guest {vmid} is off")
+                    return
+            except (Failed, OutcomeUnknown, NoDaemon, Timeout) as error:
+                if not screen.run or (waiting and not waiting.left):
                     raise
-            before, guest, backlog = guest.node, await session.read_guest(vmid), _ALL
-            if guest.node == before:
-                _notify(f"guest {guest.vmid} is off")
-                return
+                if waiting is None:
+                    _notify(f"{error.message}; waiting for it, {leave}")
+                    waiting = Deadline(_MAX_WAIT)
+                await session.leave_group()
+                await asyncio.wait([reading], timeout=_RETRY)
+                with suppress(ClientError):
+                    guest = await session.read_guest(vmid)
 
 
-async def _relay(ui: Terminal, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
+class _Screen:
+    """Shows a guest's output, without repeating any of it after a new connection.
+
+    run: the node and the start time of the QEMU that was last attached, or None.
+    """
+
+    def __init__(self, ui: Terminal) -> None:
+        self._ui = ui
+        self.run: tuple[str, object] | None = None
+        self._received = self._shown = 0  # positions in that QEMU's output
+
+    def on_attached(self, node: str, fields: dict[str, Any]) -> None:
+        run, start = (node, fields.get("since")), fields.get("start", 0)  # version 0.3.0 sends no fields
+        self._shown = min(self._shown, fields.get("end", 0)) if run == self.run else 0
+        self.run, self._received = run, start
+
+    def on_output(self, data: bytes) -> None:
+        self._ui.write(data[max(0, self._shown - self._received) :])
+        self._received += len(data)
+        self._shown = max(self._shown, self._received)
+
+
+async def _relay(screen: _Screen, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
     """Relay the console's input and output. Return True when QEMU exits, or False when the user detaches."""
 
     async def show() -> None:
         while (message := await call.receive()).kind != "done":
             if isinstance(data := message.fields.get("data"), bytes):
-                ui.write(data)
+                screen.on_output(data)
 
     async def send() -> None:
         while True:

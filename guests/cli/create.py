@@ -1,4 +1,4 @@
-"""`guest create`, `destroy` and `next-id`."""
+"""`guest create`, `clone`, `destroy`, `renumber` and `next-id`."""
 
 from __future__ import annotations
 
@@ -15,15 +15,19 @@ from guests.admin.create import (
     CORES_RANGE,
     MEMORY_RANGE,
     NewGuest,
+    clone_guest,
     create_guest,
     destroy_guest,
     parse_disk,
     reserve_number,
 )
+from guests.admin.renaming import renumber_guest
 from guests.admin.session import Session
 from guests.admin.summaries import describe_start
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 from guests.cluster.tree import Guest
+
+new_id = argument("new", "its number; default: the next free one", number(LEAST_ID, MAX_ID), required=False)
 
 
 @command
@@ -52,9 +56,27 @@ from guests.cluster.tree import Guest
 async def create(ui: Terminal, session: Session, vmid: int | None, on: str | None, **settings: Any) -> None:
     """Create a guest and its disks.
 
-    To change a guest later, edit its file and restart it.
+    For other hardware, such as UEFI, use `guest set` afterwards.
     """
-    result = await create_guest(session, vmid, on, NewGuest(**settings))
+    result = await create_guest(session, vmid, on, NewGuest(**settings), reads_files=True)
+    print_result(ui, result, describe_start(start_command(ui, result["id"])))
+
+
+@command
+@guest_id
+@new_id
+@click.option("--name", metavar="NAME", help="the clone's name")
+@click.option("--full", is_flag=True, help="copy a template's disks instead of linking them")
+@click.option("--storage", metavar="NAME", help="copy the disks to this storage")
+@click.option("--on", metavar="NODE", type=MEMBER, help="move the clone to this node")
+@with_session
+async def clone(ui: Terminal, session: Session, vmid: int, new: int | None, on: str | None, **settings: Any) -> None:
+    """Create a guest as a copy of another one.
+
+    The clone gets new MAC addresses and a new UUID. A template cannot be changed
+    or destroyed while clones are linked to its disks.
+    """
+    result = await clone_guest(session, vmid, new, on, **settings)
     print_result(ui, result, describe_start(start_command(ui, result["id"])))
 
 
@@ -70,6 +92,19 @@ async def destroy(ui: Terminal, session: Session, vmid: int, yes: bool) -> None:
         await ask_user(session, f"Destroy guest {vmid}{name} and all its disks?", yes)
 
     print_result(ui, await destroy_guest(session, vmid, confirm))
+
+
+@command
+@guest_id
+@argument("new", "a free number", number(LEAST_ID, MAX_ID))
+@with_session
+async def renumber(ui: Terminal, session: Session, vmid: int, new: int) -> None:
+    """Give a stopped guest another number.
+
+    Its volumes are renamed too. If the command is interrupted, the guest
+    cannot start until you run it again.
+    """
+    print_result(ui, await renumber_guest(session, vmid, new), describe_start(start_command(ui, new)))
 
 
 @command

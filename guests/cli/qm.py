@@ -5,6 +5,7 @@ As in Proxmox VE, every error exits with 255. Unlike in Proxmox VE, a guest can 
 
 from __future__ import annotations
 
+import re
 from functools import partial
 from typing import Any, NoReturn
 
@@ -15,13 +16,22 @@ from clusterd.cli.pvecm import usage
 from clusterd.cli.pvecm.__main__ import main
 from clusterd.cli.pvecm.syntax import Command, Failure, Parameter, integer
 from clusterd.cli.terminal import Terminal
+from clusterd.client import Conflict
+from clusterd.config.datacenter import LEAST_ID
 from clusterd.text import printable
+from guests.admin import power
+from guests.admin.create import define_guest
 from guests.admin.session import Session
 from guests.cli.runner import with_session
+from guests.cli.settings import read_pairs
 from guests.cluster import tree
 from guests.cluster.overview import read_overview
+from guests.config.machine import parse_machine
 
 _VMID = Parameter("vmid", "The number of the guest.", "<integer> (100 - 999999999)", integer(1))
+_KEY, _KEYS = r"[a-z][\w-]*", "Each key of its file is an option, such as --memory 2048."
+_ABBREVIATED = {"sshkey": "sshkeys", "core": "cores", "socket": "sockets"}
+"""The abbreviations of options that are common in guides. The first is in Proxmox VE's own."""
 
 
 def _command(
@@ -37,18 +47,50 @@ def _number(name: str, text: str) -> Parameter:
 COMMANDS = (
     _command("config", "show_config", "Print the guest's configuration."),
     _command(
-        "create",
-        "create",
-        "Create a guest. For other options, edit its file afterwards.",
-        Parameter("name", "Its name.", "<string>"),
-        _number("memory", "Its memory in MiB."),
-        _number("cores", "Its number of processors."),
-        Parameter("scsi0", "A new disk.", "<storage>:<GiB>"),
-        Parameter("cdrom", "A CD to boot from.", "<volume>"),
-        Parameter("net0", "A network card.", "virtio,bridge=<name>[,tag=<integer>]"),
-        Parameter("onboot", "Start it whenever its node boots."),
+        "clone",
+        "clone",
+        "Create a copy of the guest, or a linked clone of a template.",
+        Parameter("name", "The clone's name.", "<string>"),
+        Parameter("full", "Copy a template's disks instead of linking them."),
+        Parameter("storage", "Copy the disks to this storage.", "<storage>"),
+        Parameter("target", "The node for the clone.", "<string>"),
+        arguments=(_VMID, Parameter("newid", "The clone's number.", "<integer>", integer(LEAST_ID))),
     ),
-    _command("destroy", "destroy", "Remove the guest and its disks."),
+    _command("cloudinit update", "update_seed", "Check the settings for cloud-init. Each start builds its drive."),
+    _command("create", "create", f"Create a guest. {_KEYS}", Parameter("start", "Start it."))._replace(others=_KEY),
+    _command(
+        "destroy",
+        "destroy",
+        "Remove the guest and its disks.",
+        Parameter("purge", "Accepted: its jobs are always removed."),
+    ),
+    *(
+        _command(
+            name,
+            "import_disk",
+            "Copy an image into a new volume, and list that as unused.",
+            Parameter("format", "The format of a file; default: raw.", "<qcow2 | raw>"),
+            arguments=(
+                _VMID,
+                Parameter("source", "The image.", "<string>"),
+                Parameter("storage", "The storage.", "<storage>"),
+            ),
+        )
+        for name in ("importdisk", "disk import")
+    ),
+    *(
+        _command(
+            name,
+            "resize",
+            "Enlarge a disk.",
+            arguments=(
+                _VMID,
+                Parameter("disk", "Such as scsi0.", "<string>"),
+                Parameter("size", "Such as +10G.", "<size>"),
+            ),
+        )
+        for name in ("resize", "disk resize")
+    ),
     _command(
         "help",
         "show_help",
@@ -68,7 +110,16 @@ COMMANDS = (
         Parameter("with-local-disks", "Accepted for scripts: local disks are always copied."),
         arguments=(_VMID, Parameter("target", "The other node.", "<string>")),
     ),
+    _command(
+        "reboot",
+        "reboot",
+        "Shut the guest down and start it, which applies pending changes.",
+        _number("timeout", "The seconds to wait for the shutdown."),
+    ),
     _command("reset", "reset", "Press the guest's reset button."),
+    _command(
+        "set", "set_keys", f"Change the guest. {_KEYS}", Parameter("delete", "The keys to remove.", "<list>")
+    )._replace(others=_KEY),
     _command(
         "shutdown",
         "shut_down",
@@ -79,6 +130,7 @@ COMMANDS = (
     _command("start", "start", "Start the guest."),
     _command("status", "show_status", "Print the guest's state."),
     _command("stop", "stop", "Switch the guest off at once."),
+    _command("template", "template", "Turn the guest into a template."),
     _command("terminal", "terminal", "Attach to the guest's serial port."),
 )
 
@@ -107,11 +159,19 @@ def reset(vmid: int) -> int:
     return _forward("reset", vmid)
 
 
+def reboot(vmid: int, timeout: int | None) -> int:
+    return _reboot(Terminal(), vmid=vmid, timeout=timeout)
+
+
+def update_seed(vmid: int) -> int:
+    return _check_seed(Terminal(), vmid=vmid)
+
+
 def terminal(vmid: int) -> int:
     return _forward("console", vmid)
 
 
-def destroy(vmid: int) -> int:
+def destroy(vmid: int, **_: Any) -> int:
     return _forward("destroy", vmid, options={"yes": True})
 
 
@@ -126,12 +186,57 @@ def migrate(vmid: int, target: str, **given: Any) -> int:
     )
 
 
-def create(vmid: int, scsi0: str | None, net0: str | None, **given: Any) -> int:
-    if net0 is not None and not net0.startswith("virtio,bridge="):
-        raise Failure("400 Parameter verification failed.\nnet0: expected virtio,bridge=<name>")
+def create(vmid: int, start: bool | None, **keys: str) -> int:
+    if vmid < LEAST_ID:
+        raise Failure(f"400 Parameter verification failed.\nvmid: value must have a minimum value of {LEAST_ID}")
+    return _define(Terminal(), vmid=vmid, keys=_expand(keys)) or (_forward("start", vmid) if start else 0)
+
+
+def set_keys(vmid: int, delete: str | None, **keys: str) -> int:
+    deleted = [f"--delete={key}" for key in re.findall(r"[^,; ]+", delete or "")]
+    return call(["guest", "set", "--yes", *deleted, "--", str(vmid), *map("=".join, _expand(keys).items())])
+
+
+def _expand(keys: dict[str, str]) -> dict[str, str]:
+    return {_ABBREVIATED.get(key, key): value for key, value in keys.items()}
+
+
+def import_disk(vmid: int, source: str, storage: str, **given: Any) -> int:
+    return _forward("set", vmid, f"unused={storage}:0,import-from={source},format={given['format'] or 'raw'}")
+
+
+def resize(vmid: int, disk: str, size: str) -> int:
     return _forward(
-        "create", vmid, options={**given, "disk": scsi0, "net": net0 and net0.removeprefix("virtio,bridge=")}
+        "resize",
+        vmid,
+        disk,
+        f"{size.rstrip('0123456789')}{-(-int(size) >> 10)}K" if size.lstrip("+").isdecimal() else size,
     )
+
+
+def template(vmid: int) -> int:
+    return _forward("template", vmid)
+
+
+def clone(vmid: int, newid: int, target: str | None, **given: Any) -> int:
+    return _forward("clone", vmid, newid, options={**given, "on": target})
+
+
+@with_session
+async def _define(ui: Terminal, session: Session, vmid: int, keys: dict[str, str]) -> None:
+    await define_guest(session, vmid, None, read_pairs(tuple(keys.items())), reads_files=True)
+
+
+@with_session
+async def _reboot(ui: Terminal, session: Session, vmid: int, timeout: int | None) -> None:
+    await power.reboot(session, vmid, timeout, f"qm start {vmid}")
+
+
+@with_session
+async def _check_seed(ui: Terminal, session: Session, vmid: int) -> None:
+    if not parse_machine(vmid, (await session.read_guest(vmid)).text).seed:
+        raise Conflict(f"guest {vmid} has no drive for cloud-init", f"run `qm set {vmid} --ide2 local:cloudinit`")
+    session.report(f"guest {vmid} gets its settings for cloud-init at its next start, or at `qm reboot {vmid}`")
 
 
 def show_help(command: str | None, verbose: bool | None) -> int:
@@ -178,7 +283,8 @@ async def _print_status(ui: Terminal, session: Session, vmid: int) -> None:
 @with_session
 async def _print_config(ui: Terminal, session: Session, vmid: int) -> None:
     guest = await session.read_guest(vmid)
-    write("".join(printable(f"{key}: {value}") + "\n" for key, value in sorted(guest.keys.items())))
+    keys = {key: "*" * 10 if key == "cipassword" else value for key, value in sorted(guest.keys.items())}
+    write("".join(printable(f"{key}: {value}") + "\n" for key, value in keys.items()))
 
 
 if __name__ == "__main__":

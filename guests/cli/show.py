@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -11,10 +12,16 @@ from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import number
 from clusterd.client import NotFound
+from clusterd.paths import backup_plan_path
 from clusterd.text import format_age, format_size, printable
+from guests.admin.backups import describe_plan
+from guests.admin.placement import list_rules
 from guests.admin.session import Session
+from guests.admin.summaries import describe_rule
 from guests.cli.runner import guest_id, with_session
-from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, read_overview
+from guests.cluster import tree
+from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, find_ignored, read_overview
+from guests.config.backup_plan import parse_plan
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -40,6 +47,9 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     row = next((one for one in (await read_overview(session.cluster)).guests if one["id"] == guest.vmid), None)
     if row is None:
         raise NotFound(f"guest {guest.vmid} has just been removed")
+    rules, plan = await list_rules(session.cluster, [vmid]), None
+    with suppress(ValueError):
+        plan = parse_plan((await tree.read_file(session.cluster, backup_plan_path(vmid))).text)
 
     def human() -> RenderableType:
         from clusterd.cli.render import facts
@@ -50,14 +60,17 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
             ("Node", row["node"]),
             ("State", _state(row)),
             *([("On this node for", format_age(time.time() - row["since"]))] if row["since"] else []),
-            *((label, printable(text)) for label, text in describe_hardware(guest.keys)),
+            *((label, printable(text)) for label, text in describe_hardware(guest, row)),
             ("Start at boot", "yes" if row["onboot"] else "no"),
             ("Protected", f"yes, with a patience of {patience} s" if patience else "no"),
             *(("Copy", printable(_describe_copy(copy))) for copy in row["copies"]),
+            *(("Placement", printable(describe_rule(rule))) for rule in rules),
+            *([("Backups", describe_plan(plan))] if plan else []),
             ("File", guest.path),
         )
 
-    ui.print_answer({**row, "path": guest.path, "config": guest.keys}, human)
+    more = {"not_applied": find_ignored(guest)[0], "backups": plan and plan._asdict()}
+    ui.print_answer({**row, "path": guest.path, "config": guest.keys, **more}, human)
 
 
 @command
@@ -82,6 +95,7 @@ def _table(rows: list[GuestRow]) -> RenderableType:
     for row in rows:
         options = [*(["onboot"] if row["onboot"] else []), *(["protected"] if row["patience_s"] else [])]
         options += [f"copy on {copy['node']}" for copy in row["copies"]]
+        options += ["changes pending"] if row["pending"] else []
         memory = format_size(row["memory_mib"] << 20) if row["memory_mib"] else "-"
         table.add_row(
             str(row["id"]), printable(row["name"]), row["node"], _state(row), memory, printable(", ".join(options))

@@ -1,4 +1,4 @@
-"""`storage list`, `allow` and `withdraw`."""
+"""`storage list`, `allow`, `withdraw` and `rename`."""
 
 from __future__ import annotations
 
@@ -10,6 +10,9 @@ from clusterd.client import UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.text import printable
 from guests.admin import storage
+from guests.admin.renaming import rename_storage
+from guests.admin.session import Session
+from guests.cli.runner import print_result, with_session
 
 _place = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE)
 
@@ -51,6 +54,19 @@ def withdraw(ui: Terminal, place: str, dry_run: bool) -> None:
     """
     _require_host(ui)
     _print_change(ui, storage.withdraw(place, dry_run=dry_run), "withdrawn")
+
+
+@command
+@argument("old", "its name in storage.cfg")
+@argument("new", "its new name")
+@with_session
+async def rename(ui: Terminal, session: Session, old: str, new: str) -> None:
+    """Give a storage another name.
+
+    This changes storage.cfg and the files of all guests, and moves no volume.
+    Running guests continue, but need a restart before they can be moved.
+    """
+    print_result(ui, await rename_storage(session, old, new))
 
 
 def _require_host(ui: Terminal) -> None:

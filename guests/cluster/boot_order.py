@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
+from clusterd.control.codes import MAX_STOP_RANK
 from guests.cluster.tree import Guest
-from guests.config.guest_file import is_set
+from guests.config.guest_file import is_set, read_keys
 from guests.config.machine import Startup, parse_startup
 from guests.config.protection import Protection
 
@@ -23,11 +23,17 @@ def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]
         if (protections[guest.vmid].node if guest.vmid in protections else is_set(guest.keys, "onboot"))
         and not is_set(guest.keys, "template")
     ]
-    return sorted(wanted, key=lambda guest: math.inf if (order := startup_of(guest).order) is None else order)
+    return sorted(wanted, key=lambda guest: rank_of(guest.text))
 
 
-def startup_of(guest: Guest) -> Startup:
-    """Return a guest's `startup` setting, or the default if it is invalid."""
+def rank_of(text: str) -> int:
+    """Return the place in the start-up order that a guest's file sets, at least 1. Guests stop in the reverse order."""
+    order = startup_of(text).order
+    return MAX_STOP_RANK if order is None else order + 1
+
+
+def startup_of(text: str) -> Startup:
+    """Return the `startup` setting in a guest's file, or the default if it is invalid."""
     with suppress(ValueError):
-        return parse_startup(guest.keys.get("startup", ""))
+        return parse_startup(read_keys(text).get("startup", ""))
     return Startup()

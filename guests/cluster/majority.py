@@ -1,27 +1,14 @@
-"""Checks for a true majority of the votes.
-
-Quorum is not enough: with options such as `two_node`, both halves of a split cluster can be quorate.
-"""
+"""Refuses operations for which quorum is not enough (guests/core/majority.py)."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from clusterd.client import NoQuorum
+from guests.core.majority import configured_votes, has_majority
 
 if TYPE_CHECKING:
-    from clusterd.control.responses.status import Quorum, Status
-
-
-def configured_votes(status: Status) -> int:
-    """Return the total votes of all nodes and the arbiter, ignoring quorum options and `clusterctl expected`."""
-    device = status.get("qdevice")
-    return sum(node["votes"] for node in status["nodes"]) + (device["votes"] if device else 0)
-
-
-def has_majority(verdict: Quorum, configured: int) -> bool:
-    """Return True if this node is quorate with more than half of the `configured` votes."""
-    return verdict["quorate"] and "Forced" not in verdict["flags"] and 2 * verdict["votes"]["total"] > configured
+    from clusterd.control.responses.status import Status
 
 
 def require_majority(status: Status, what: str, hint: str = "") -> None:

@@ -33,14 +33,30 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
             local, needed = storages.local_volumes(disks), storages.volumes(disks).values()
         except ConfigRefused:
             continue
-        if any(volume.storage.name in report.refused for volume in needed):
+        if vmid in report.unable or any(volume.storage.name in report.refused for volume in needed):
             continue
         if not local or (name in targets and vmid in report.copies):
             found.append(name)
     return found
 
 
+def advise_repair(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> str:
+    """Return what to repair on a node that has a guest's disks but cannot run it, or "" if there is no such node."""
+    repaired = {name: report._replace(unable={}) for name, report in reports.items() if vmid in report.unable}
+    for name in find_takers(vmid, text, files, repaired):
+        return f"repair {name} for guest {vmid}: {reports[name].unable[vmid]}"
+    return ""
+
+
+async def read_repair(cluster: AsyncClient, guest: tree.Guest) -> str:
+    """Read the files and reports that `advise_repair` needs, and return its result."""
+    return advise_repair(guest.vmid, guest.text, await _read_shared(cluster), await read_reports(cluster))
+
+
 async def read_takers(cluster: AsyncClient, guest: tree.Guest) -> list[str]:
     """Read the files and reports that `find_takers` needs, and return its result."""
-    files = {path: file.text for path, file in (await tree.read_files(cluster, SHARED_FILES)).items()}
-    return find_takers(guest.vmid, guest.text, files, await read_reports(cluster))
+    return find_takers(guest.vmid, guest.text, await _read_shared(cluster), await read_reports(cluster))
+
+
+async def _read_shared(cluster: AsyncClient) -> dict[str, str]:
+    return {path: file.text for path, file in (await tree.read_files(cluster, SHARED_FILES)).items()}

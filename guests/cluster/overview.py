@@ -5,14 +5,16 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 
-from clusterd.client import AsyncClient, Conflict
+from clusterd.client import AsyncClient, ConfigRefused, Conflict
 from clusterd.host import proxmox
 from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import reports, tree
 from guests.cluster.reports import GuestState, Report
 from guests.config import jobs
-from guests.config.devices import CARD_KEY, DISK_KEY
+from guests.config.devices import CARD_KEY, VOLUME_KEY
+from guests.config.editing import UNUSED_KEY
 from guests.config.guest_file import is_set, memory_of
+from guests.config.machine import parse_machine
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
@@ -42,6 +44,9 @@ class GuestRow(TypedDict):
     since:      Unix time at which the guest started on its node.
     patience_s: seconds without a majority after which the guest is killed (guests/config/protection.py);
                 None if the guest is not protected.
+    pending:    the keys of its file that take effect at its next start.
+    addresses:  some of its IP addresses, if its agent reports them.
+    unable:     node -> why that node could not take it over. Only known if it is protected, replicated or restricted.
     """
 
     id: int
@@ -55,6 +60,10 @@ class GuestRow(TypedDict):
     onboot: bool
     patience_s: int | None
     copies: list[CopyRow]
+    template: bool
+    pending: list[str]
+    addresses: list[str]
+    unable: dict[str, str]
 
 
 class Overview(NamedTuple):
@@ -101,6 +110,10 @@ async def read_overview(cluster: AsyncClient) -> Overview:
                 "onboot": is_set(keys, "onboot"),
                 "patience_s": protections[guest.vmid].patience if guest.vmid in protections else None,
                 "copies": copies.get(guest.vmid, []),
+                "template": is_set(keys, "template"),
+                "pending": state.pending.split(),
+                "addresses": state.addresses.split(),
+                "unable": {name: one.unable[guest.vmid] for name, one in reported.items() if guest.vmid in one.unable},
             }
         )
     return Overview(rows, nodes, reported)
@@ -122,6 +135,8 @@ def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) 
 
 def describe_state(row: GuestRow) -> str:
     """Return a guest's state in words, such as `moving to hp2`."""
+    if row["template"] and row["state"] == "stopped":
+        return "template"
     word = {"moving": "to", "arriving": "from"}.get(row["state"] or "")
     return f"{row['state']} {word} {row['peer']}" if word else row["state"] or "unknown"
 
@@ -141,13 +156,43 @@ async def find_other_manager(cluster: AsyncClient) -> str:
     return ""
 
 
-def describe_hardware(keys: dict[str, str]) -> list[tuple[str, str]]:
-    """Return labels and values for a guest's memory, processors, disks and network cards."""
+def consoles_of(guest: tree.Guest) -> list[str]:
+    """Return `screen` if a guest's file gives it one, and `console` if it has a serial port."""
+    try:
+        machine = parse_machine(guest.vmid, guest.text)
+    except ConfigRefused:  # the guest may still run with an earlier file
+        return ["screen", "console"]
+    return [kind for kind, has in (("screen", machine.display), ("console", machine.serials)) if has]
+
+
+def find_ignored(guest: tree.Guest) -> tuple[list[str], str]:
+    """Return the settings of a guest that are accepted but not applied, and the error that prevents its start or ""."""
+    try:
+        return list(parse_machine(guest.vmid, guest.text).ignored), ""
+    except ConfigRefused as error:
+        return [], error.message
+
+
+def describe_hardware(guest: tree.Guest, row: GuestRow) -> list[tuple[str, str]]:
+    """Return labels and values for a guest's hardware, and for whatever is not as its file says."""
+    keys, (ignored, error) = guest.keys, find_ignored(guest)
+    notes = {
+        "Addresses": ", ".join(row["addresses"]),
+        "Pending until its next start": ", ".join(row["pending"]),
+        "Not applied": ", ".join(ignored),
+        "Cannot start": error,
+        **{f"Cannot run on {name}": reason for name, reason in row["unable"].items()},
+    }
     memory = memory_of(keys)
     processors = keys.get("cores", "1") + (f" x {keys['sockets']}" if keys.get("sockets", "1") != "1" else "")
     return [
         ("Memory", f"{memory} MiB" if memory else "invalid"),
         ("Processors", processors + ("" if is_set({"kvm": "1", **keys}, "kvm") else ", emulated")),
-        *((f"Disk {key}", value) for key, value in keys.items() if DISK_KEY.fullmatch(key)),
+        *(
+            (f"Disk {key}", value)
+            for key, value in keys.items()
+            if VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
+        ),
         *((f"Network {key}", value) for key, value in keys.items() if CARD_KEY.fullmatch(key)),
+        *((label, text) for label, text in notes.items() if text),
     ]

@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING
 
 from clusterd.control.hints import after_quorum
 from clusterd.host.extensions import ProblemSource
-from clusterd.text import label_list
+from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.text import format_moment, is_asleep, label_list
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
+from guests.config.maintenance import parse_window
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -17,19 +19,19 @@ START_HINT = "systemctl enable --now clusterd-guests"
 _MAX_EXAMINED = 50  # guests of offline nodes
 _FIXED_BY_CHANGES = (
     *("guest_copy_late", "guest_copy_schedule", "guest_copy_target_silent", "guest_disk_error"),
-    *("guest_down_with_copy", "guest_moved_by_hand", "guest_stray_copy"),
+    *("guest_down_with_copy", "guest_moved_by_hand", "guest_stray_copy", "guest_backup_failed"),
 )
 
 
 def list_files(status: Status, vmlist: str) -> list[str]:
-    """Return the paths of the files needed to decide which nodes can take over the guests of offline nodes."""
+    """Return the paths of the maintenance window, and of the files that show who can take over offline guests."""
     offline = {node["name"] for node in status["nodes"] if not node["online"]}
     paths = [guest_path(node, vmid) for vmid, node in sorted(parse_owners(vmlist).items()) if node in offline]
     if not paths:
-        return []
+        return [MAINTENANCE_WINDOW]
     from guests.cluster.orphans import SHARED_FILES  # too slow to import for every `clusterctl status`
 
-    return [*SHARED_FILES, *paths[:_MAX_EXAMINED]]
+    return [MAINTENANCE_WINDOW, *SHARED_FILES, *paths[:_MAX_EXAMINED]]
 
 
 def find_problems(status: Status, values: list[StatusValue], files: dict[str, str]) -> list[Problem]:
@@ -40,10 +42,17 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
     """
     reports, owners = current_reports(values, status["nodes"], status["time"]), parse_owners(files[".vmlist"])
     found: list[Problem] = []
+    if (window := parse_window(files.get(MAINTENANCE_WINDOW, ""))).seconds:
+        end = format_moment(window.since + window.seconds)
+        text = f"maintenance until {end}: protected guests are neither fenced nor restarted"
+        fix = after_quorum("clusterctl maintenance off", status)
+        found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=window.since), None))
     for node in status["nodes"] if reports else ():
         name = node["name"]
         own = sorted(vmid for vmid, owner in owners.items() if owner == name)
         troubles = reports[name].troubles if name in reports else []
+        if is_asleep(node):  # its guests were stopped on purpose
+            continue
         if own and not node["online"]:
             text, since = f"{name} is offline and has {label_list('guest', own)}", _offline_since(status, node["id"])
             fix = _advise(status, name, own, files, reports)
@@ -60,7 +69,7 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
 
 def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:
     """Return advice on how to recover the guests of an offline node."""
-    from guests.cluster.orphans import find_takers
+    from guests.cluster.orphans import advise_repair, find_takers
 
     takers = {
         vmid: find_takers(vmid, files[path], files, reports)
@@ -68,7 +77,14 @@ def _advise(status: Status, node: str, guests: list[int], files: dict[str, str],
         if (path := guest_path(node, vmid)) in files
     }
     sentences = []
-    if stuck := [vmid for vmid, nodes in takers.items() if not nodes]:
+    repairs = {
+        vmid: advise_repair(vmid, files[guest_path(node, vmid)], files, reports)
+        for vmid, nodes in takers.items()
+        if not nodes
+    }
+    if repair := next(filter(None, repairs.values()), ""):
+        sentences.append(f"Bring {node} back, or {repair}")
+    if stuck := [vmid for vmid, repair in repairs.items() if not repair]:
         sentences.append(f"Bring {node} back: no other node has the disks of {label_list('guest', stuck)}")
     if free := next((vmid for vmid, nodes in takers.items() if nodes), None):
         command = f"clusterctl guest take {free} --from {node} --to {takers[free][0]}"
@@ -76,7 +92,7 @@ def _advise(status: Status, node: str, guests: list[int], files: dict[str, str],
     return ". ".join(sentences)
 
 
-def _to_problem(trouble: Trouble, node: int) -> Problem:
+def _to_problem(trouble: Trouble, node: int | None) -> Problem:
     problem: Problem = {
         "severity": "error" if trouble.severity == "error" else "warning",
         "node": node,

@@ -7,8 +7,9 @@ The states are derived from the running processes and are never stored. Keep thi
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from clusterd.control.codes import OTHER_PROBLEM
@@ -20,7 +21,7 @@ KEY = "clusterd-guests"
 INTERVAL = 10.0
 """Seconds after which an unchanged report is published again."""
 MAX_AGE = 3.5 * INTERVAL
-_MAX_TROUBLES, _MAX_TEXT = 12, 300  # a report must fit into one status value
+_MAX_TROUBLES, _MAX_TEXT, _MAX_REASONS, _MAX_BYTES = 12, 300, 10, 32 << 10  # a report must fit into one status value
 
 State = Literal["running", "stopped", "paused", "starting", "moving", "arriving", "undecided"]
 
@@ -31,12 +32,17 @@ class GuestState(NamedTuple):
     since:  Unix time at which the guest started on this node; 0 if it is stopped.
     peer:   the other node of a migration.
     detail: the progress of an operation, or the reason for a pause.
+
+    pending:   the keys of its file that take effect at its next start, separated by spaces.
+    addresses: those that its agent reports, likewise.
     """
 
     state: str = "stopped"
     since: int = 0
     peer: str = ""
     detail: str = ""
+    pending: str = ""
+    addresses: str = ""
 
 
 class Trouble(NamedTuple):
@@ -64,6 +70,8 @@ class Report(NamedTuple):
     guests:  guest number -> state. Stopped guests are omitted unless an operation is running on them.
     copies:  guest number -> Unix time of this node's copy of that guest's disks.
     refused: the storages that root does not allow on this node.
+    unable:  guest number -> why this node could not run it. It checks the protected, replicated and restricted ones.
+    level:   the newest hardware that it can build (guests/config/machine.py).
     """
 
     time: int
@@ -72,27 +80,39 @@ class Report(NamedTuple):
     copies: dict[int, int]
     troubles: list[Trouble]
     refused: tuple[str, ...] = ()
+    unable: Mapping[int, str] = MappingProxyType({})
+    level: int = 1
 
     def encode(self) -> bytes:
         troubles = [
             one._replace(text=one.text[:_MAX_TEXT], fix=one.fix[:_MAX_TEXT]) for one in self.troubles[:_MAX_TROUBLES]
         ]
-        guests = {vmid: one if one.peer or one.detail else one[:2] for vmid, one in self.guests.items()}
-        return json.dumps({**self._asdict(), "guests": guests, "troubles": troubles}, separators=(",", ":")).encode()
+        unable: dict[str, list[int]] = {}
+        for vmid, reason in self.unable.items():
+            has_room = reason[:_MAX_TEXT] in unable or len(unable) < _MAX_REASONS
+            unable.setdefault(reason[:_MAX_TEXT] if has_room else "it lacks something", []).append(vmid)
+        for length in (len(GuestState._fields), 4):  # with hundreds of guests, the last fields may not fit
+            guests = {vmid: one[: length if any(one[2:length]) else 2] for vmid, one in self.guests.items()}
+            fields = {**self._asdict(), "guests": guests, "troubles": troubles, "unable": unable}
+            if len(data := json.dumps(fields, separators=(",", ":")).encode()) <= _MAX_BYTES:
+                break
+        return data
 
 
 def decode_report(data: bytes) -> Report | None:
     """Return a report, or None if its format is unknown."""
     with suppress(ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
         found = json.loads(data)
-        guests = {int(vmid): GuestState(*fields[:4]) for vmid, fields in found["guests"].items()}
+        guests = {int(vmid): GuestState(*fields[:6]) for vmid, fields in found["guests"].items()}
         return Report(
             int(found["time"]),
             int(found["memory"]),
-            {vmid: GuestState(str(a), int(b), str(c), str(d)) for vmid, (a, b, c, d) in guests.items()},
+            {vmid: GuestState(str(one.state), int(one.since), *map(str, one[2:])) for vmid, one in guests.items()},
             {int(vmid): int(time) for vmid, time in found["copies"].items()},
             [_decode_trouble(Trouble(*fields[:6]), int(found["time"])) for fields in found["troubles"]],
             tuple(map(str, found.get("refused", ()))),
+            {int(vmid): str(reason) for reason, guests in found.get("unable", {}).items() for vmid in guests},
+            int(found.get("level", 1)),
         )
     return None
 

@@ -7,6 +7,7 @@ owner is a compare-and-set on that file's revision. If several attempts expect t
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -15,21 +16,30 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from clusterd.client import AsyncClient, ClientError, Conflict, NotFound
 from clusterd.paths import (
     HELD_GUESTS,
+    PLACEMENT_RULES,
     PROTECTED_GUESTS,
     REPLICATION_JOBS,
     STORAGES,
+    away_path,
+    backup_plan_path,
+    closing_paths,
     guests_folder,
     hold_path,
+    maintenance_path,
     node_folder,
+    rule_path,
 )
 from guests.cluster.majority import require_majority
 from guests.config import jobs
 from guests.config.guest_file import guest_path, parse_owners, read_keys
+from guests.config.placement import Rules, parse_rule
 from guests.config.protection import Protection, parse_protection, protection_path
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
+MARKS = protection_path, hold_path, away_path, rule_path, backup_plan_path
+"""Each returns the path of a file that belongs to the guest with a given number, and must not outlive it."""
 _BATCH = 100  # files per request
 _RETRY = 0.1  # seconds between attempts while the outcome cannot be known
 
@@ -145,6 +155,8 @@ async def require_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool =
     """Return a guest like `find_guest`, but raise NotFound if it does not exist."""
     guest = await find_guest(cluster, vmid, linearizable=linearizable)
     if guest is None:
+        if str(vmid) in json.loads((await cluster.special(".vmlist"))["text"]).get("ids", {}):
+            raise NotFound(f"guest {vmid} is a container, and only virtual machines are supported")
         raise NotFound(f"there is no guest {vmid}", "run `clusterctl guest list`")
     return guest
 
@@ -159,18 +171,41 @@ async def require_node(cluster: AsyncClient, name: str | None = None) -> Node:
     raise NotFound(f"there is no node {name or 'for this host'}; the nodes are {names}")
 
 
-async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
-    """Return the protection settings of all protected guests."""
+async def read_protection(cluster: AsyncClient, vmid: int) -> Protection | None:
+    return parse_protection(*await read_file(cluster, protection_path(vmid)))
+
+
+async def read_numbered(cluster: AsyncClient, folder: str) -> dict[int, File]:
+    """Return the files of a folder whose names are the numbers of guests."""
     try:
-        paths = [entry["path"] for entry in (await cluster.ls(PROTECTED_GUESTS))["entries"] if entry["type"] == "file"]
+        paths = [entry["path"] for entry in (await cluster.ls(folder))["entries"] if entry["type"] == "file"]
     except NotFound:
         return {}
-    found = {}
-    for path, file in (await read_files(cluster, paths)).items():
-        name = path.rpartition("/")[2]
-        if name.isascii() and name.isdigit() and (protection := parse_protection(file.text)):
-            found[int(name)] = protection
-    return found
+    names = {path.rpartition("/")[2]: file for path, file in (await read_files(cluster, paths)).items()}
+    return {int(name): file for name, file in names.items() if name.isascii() and name.isdigit()}
+
+
+async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
+    """Return the protection settings of all protected guests."""
+    files = await read_numbered(cluster, PROTECTED_GUESTS)
+    return {vmid: protection for vmid, file in files.items() if (protection := parse_protection(*file))}
+
+
+async def read_rules(cluster: AsyncClient) -> Rules:
+    return Rules(
+        {vmid: parse_rule(file.text) for vmid, file in (await read_numbered(cluster, PLACEMENT_RULES)).items()}
+    )
+
+
+async def read_holders(cluster: AsyncClient, vmid: int) -> set[str]:
+    """Return the nodes to which a guest's local disks are replicated."""
+    return {job.target for job in jobs.read_jobs((await read_file(cluster, REPLICATION_JOBS)).text) if job.vmid == vmid}
+
+
+async def require_allowed(cluster: AsyncClient, vmid: int, node: Node) -> None:
+    """Raise Conflict if a guest is restricted to other nodes."""
+    if not parse_rule((await read_file(cluster, rule_path(vmid))).text).allows(node):
+        raise Conflict(f"a rule forbids guest {vmid} on {node['name']}", f"see `clusterctl guest rule {vmid}`")
 
 
 async def read_held(cluster: AsyncClient) -> set[int]:
@@ -197,6 +232,22 @@ async def release(cluster: AsyncClient, vmid: int) -> None:
         await change.commit(cluster)
 
 
+async def read_closed(cluster: AsyncClient) -> set[str]:
+    """Return the names of the nodes that receive no guests, because they are in maintenance or asleep."""
+    names = {path: node["name"] for node in (await cluster.nodes())["nodes"] for path in closing_paths(node["name"])}
+    return {names[path] for path, file in (await read_files(cluster, names)).items() if file.revision}
+
+
+async def require_target(cluster: AsyncClient, name: str) -> None:
+    """Raise Conflict if a node receives no guests. This check gives the reason; `plan_move` enforces the rule."""
+    if (await read_file(cluster, maintenance_path(name))).revision:
+        hint = f"choose another node, or run `clusterctl node maintenance {name} off`"
+        raise Conflict(f"{name} is in maintenance, and receives no guests", hint)
+    if name in await read_closed(cluster):
+        hint = f"choose another node, or run `clusterctl node wake {name}`"
+        raise Conflict(f"{name} is asleep, and receives no guests", hint)
+
+
 def touch(guest: Guest) -> Change:
     """Return a transaction that gives a guest's configuration file a new revision.
 
@@ -208,10 +259,10 @@ def touch(guest: Guest) -> Change:
 async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
     """Return a transaction that moves a guest to the node `to`.
 
-    It also updates the guest's replication jobs and protection file.
+    It also updates the guest's replication jobs and protection file. It fails if `to` is in maintenance or asleep.
     """
     path, mark = guest_path(to["name"], guest.vmid), protection_path(guest.vmid)
-    change = Change(conditions={guest.path: guest.revision})
+    change = Change(conditions={guest.path: guest.revision} | dict.fromkeys(closing_paths(to["name"]), 0))
     change.parts.append({"op": "mkdir", "path": path.rpartition("/")[0], "parents": True})
     change.parts.append({"op": "mv", "path": guest.path, "to": path})
     files = await read_files(cluster, [REPLICATION_JOBS, mark])
@@ -221,7 +272,7 @@ async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
         jobs.reverse_jobs(files[REPLICATION_JOBS].text, guest.vmid, guest.node, to["name"]),
     )
     if (protection := parse_protection(files[mark].text)) and protection.node:
-        change.write(mark, files[mark], protection._replace(node=to["id"]).text)
+        change.write(mark, files[mark], Protection(protection.patience, to["id"]).text)
     return change
 
 

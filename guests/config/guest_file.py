@@ -18,6 +18,11 @@ def guest_path(node: str, vmid: int) -> str:
     return f"{guests_folder(node)}/{vmid}.conf"
 
 
+def renumbering_lock(old: int | str) -> str:
+    """Return the first line of a guest's file while its volumes may still have the number `old`."""
+    return f"lock: renumber-{old}\n"
+
+
 def parse_owners(vmlist: str) -> dict[int, str]:
     """Return the owner of each virtual machine, from the text of the special file `.vmlist`."""
     listed = json.loads(vmlist).get("ids", {})

@@ -10,7 +10,7 @@ import re
 from itertools import count
 from typing import NamedTuple
 
-from guests.config.syntax import Section, format_sections, parse_sections
+from clusterd.config.section_file import Section, format_sections, parse_sections
 
 DEFAULT_SCHEDULE = "*/15"
 _UNITS = {"s": (1, "*:*:*/{}", 59), "m": (60, "*/{}", 59), "h": (3600, "*/{}:00", 23)}

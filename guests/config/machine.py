@@ -10,15 +10,21 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
 from clusterd.client import ConfigRefused
-from guests.config.devices import CARD_KEY, DISK_KEY, Card, Disk, parse_card, parse_disk
+from guests.config import cloud_init
+from guests.config.devices import CARD_KEY, EFI_DISK, TPM_DISK, VOLUME_KEY, Card, Disk, parse_card, parse_disk
 from guests.config.guest_file import DEFAULT_MEMORY, parse_memory, read_keys
-from guests.config.syntax import parse_flag, parse_number, require_match, split_properties
+from guests.config.syntax import parse_flag, parse_number, refuse_others, require_match, split_properties
 
 Value = TypeVar("Value")
+LEVEL = 2
+"""Counts the changes of the hardware that the same file yields. A guest keeps its level until its next start.
+
+Level 1, of version 0.3, has a plain VGA card, no tablet, no vhost, no firmware on the serial port, and ignores `mtu=1`.
+"""
 DEFAULT_DOWN = 180
 """Seconds that a guest gets to shut down."""
 NAME = r"[A-Za-z0-9][A-Za-z0-9.-]{0,127}"
@@ -31,7 +37,14 @@ CONTROLLERS = {
     "pvscsi": "pvscsi",
 }
 """The value of scsihw -> QEMU's device."""
-_NOTES = re.compile(r"description|tags|meta|parent|onboot|protection|template|lock|hotplug|tablet|unused\d+")
+_DISPLAYS = {"std": "VGA", "cirrus": "cirrus-vga", "qxl": "qxl-vga", "vmware": "vmware-svga", "virtio": "virtio-vga"}
+_NOTES = re.compile(r"description|tags|meta|parent|onboot|protection|template|lock|hotplug|unused\d+")
+_OUTSIDE = {
+    r"hostpci\d+": "passthrough is",
+    r"usb\d+": "USB devices are",
+    "args": "arguments for QEMU are",
+    "cicustom": "snippets for cloud-init are",
+}
 _TUNING = re.compile(r"cpuunits|cpulimit|affinity|shares|keyboard|migrate_speed|migrate_downtime")
 _UUID = r"[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}"
 _LEVEL_2 = ("+popcnt", "+pni", "+sse4.1", "+sse4.2", "+ssse3")
@@ -58,6 +71,19 @@ class Startup(NamedTuple):
     down: int = DEFAULT_DOWN
 
 
+class Firmware(NamedTuple):
+    """A guest's UEFI firmware.
+
+    is_large: True for the layout with 4 MB.
+    has_smm:  True if it protects its variables from the guest, which Secure Boot requires.
+    has_keys: True if new variables contain Microsoft's keys.
+    """
+
+    is_large: bool
+    has_smm: bool
+    has_keys: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Machine:
     """The hardware of a guest.
@@ -65,6 +91,11 @@ class Machine:
     memory:   MiB.
     cpu:      QEMU's model, followed by features such as `+aes`.
     chipset:  QEMU's machine type.
+    firmware: None for SeaBIOS.
+    display:  QEMU's graphics card, perhaps with properties; "" if the guest has no screen.
+    rng:      the properties of the random number generator, if there is one.
+    watchdog: the action when the watchdog expires; "" if there is none.
+    seed:     the files for cloud-init, by name.
     boot:     the keys of the devices to boot from, in order.
     smbios:   the fields of the system's SMBIOS table.
     serials:  the numbers of the serial ports.
@@ -83,7 +114,14 @@ class Machine:
     acpi: bool
     windows: bool
     localtime: bool
-    graphics: bool
+    firmware: Firmware | None
+    display: str
+    tablet: bool
+    serial_display: bool
+    rng: dict[str, int] | None
+    watchdog: str
+    audio: str
+    seed: dict[str, str] = field(repr=False)
     balloon: bool
     agent: bool
     controller: str
@@ -95,6 +133,15 @@ class Machine:
     vmgenid: str
     startup: Startup
     ignored: tuple[str, ...]
+    level: int = LEVEL
+
+    @property
+    def has_new_devices(self) -> bool:
+        """True if version 0.3 would refuse it."""
+        return any((self.firmware, self.seed, self.rng is not None, self.watchdog, self.audio, self.disk(TPM_DISK)))
+
+    def disk(self, key: str) -> Disk | None:
+        return next((disk for disk in self.disks if disk.key == key), None)
 
 
 class _Reader:
@@ -123,37 +170,53 @@ class _Reader:
         return tuple(found)
 
 
-def parse_machine(vmid: int, text: str, *, is_new: bool = False) -> Machine:
+def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
     """Return the hardware that a guest's configuration file describes.
 
-    is_new: True if the file does not exist yet, so that an error must not refer to it.
+    doing: a verb such as `create` if the text is only proposed, so that an error must not refer to the file.
     Raises ConfigRefused if any keys are invalid or unsupported. The message lists them.
     """
     reader = _Reader(text)
     read = reader.read
-    disks, cards = reader.read_all(DISK_KEY, parse_disk), reader.read_all(CARD_KEY, parse_card)
+    disks, cards = reader.read_all(VOLUME_KEY, parse_disk), reader.read_all(CARD_KEY, parse_card)
     windows = read("ostype", str, "other").startswith("w")
     sockets, cores = read("sockets", _count, "1"), read("cores", _count, "1")
     read("vcpus", lambda text: require_match(str(sockets * cores), text), str(sockets * cores))
-    read("bios", lambda text: require_match("seabios", text), "seabios")
+    name, chipset = (
+        read("name", lambda text: require_match(NAME, text), f"vm{vmid}"),
+        read("machine", _parse_chipset, "pc"),
+    )
+    is_uefi = read("bios", lambda text: require_match("seabios|ovmf", text), "seabios") == "ovmf"
+    variables = next((disk for disk in disks if disk.key == EFI_DISK), None)
+    is_large = variables is None or variables.version == "4m"
+    has_smm = is_large and variables is not None and "q35" in chipset
+    firmware = Firmware(is_large, has_smm, variables is not None and variables.has_keys) if is_uefi else None
+    settings, has_seed = dict(reader.read_all(cloud_init.KEY, cloud_init.parse_setting)), any(one.seed for one in disks)
+    serial_display = bool(re.match("(type=)?serial", reader.left.get("vga", "")))
+    display, audio = read("vga", _parse_display, ""), read("audio0", _parse_audio, "")
     read("arch", lambda text: require_match("x86_64", text), "x86_64")
     boot_disk = read("bootdisk", str, "")
     machine = Machine(
         vmid=vmid,
-        name=read("name", lambda text: require_match(NAME, text), f"vm{vmid}"),
+        name=name,
         memory=read("memory", parse_memory, str(DEFAULT_MEMORY)),
         sockets=sockets,
         cores=cores,
         numa=read("numa", parse_flag, "0"),
         cpu=read("cpu", _parse_cpu, "kvm64"),
-        chipset=read("machine", _parse_chipset, "pc"),
+        chipset=chipset,
         kvm=read("kvm", parse_flag, "1"),
         acpi=read("acpi", parse_flag, "1"),
         windows=windows,
         localtime=read("localtime", parse_flag, str(int(windows))),
-        graphics=not read("vga", lambda text: split_properties(text, "type").get("type", ""), "").startswith(
-            ("none", "serial")
-        ),
+        firmware=firmware,
+        display=display,
+        serial_display=serial_display,
+        tablet=read("tablet", parse_flag, "1") and bool(display),
+        rng=read("rng0", _parse_rng, ""),
+        watchdog=read("watchdog", _parse_watchdog, ""),
+        audio=audio,
+        seed=cloud_init.seed_files(name, settings, cards) if has_seed else {},
         balloon=read("balloon", str, "") != "0",
         agent=read("agent", lambda text: parse_flag(split_properties(text, "enabled").get("enabled", "0")), "0"),
         controller=CONTROLLERS[read("scsihw", lambda text: require_match("|".join(CONTROLLERS), text), "lsi")],
@@ -166,17 +229,32 @@ def parse_machine(vmid: int, text: str, *, is_new: bool = False) -> Machine:
         startup=read("startup", parse_startup, ""),
         ignored=(
             *filter(_TUNING.fullmatch, reader.left),
+            *(() if has_seed else settings),
+            *([EFI_DISK] if variables and not firmware else []),
+            *([f"pre-enrolled-keys of {EFI_DISK}"] if firmware and firmware.has_keys and not has_smm else []),
+            *(["driver of audio0"] if audio else []),
             *(f"{name} of {disk.key}" for disk in disks for name in disk.ignored),
             *(f"{name} of {card.key}" for card in cards for name in card.ignored),
         ),
     )
     unknown = [key for key in reader.left if not _NOTES.fullmatch(key) and not _TUNING.fullmatch(key)]
-    if problems := [*reader.problems, *(f"{key[:40]}: this key is not supported" for key in unknown)]:
+    if problems := [*reader.problems, *_find_shared_volumes(disks), *map(_describe_unknown, unknown)]:
         listed = "; ".join(problems[:10])
-        if is_new:
-            raise ConfigRefused(f"cannot create guest {vmid}: {listed}", "see `clusterctl guest create --help`")
-        raise ConfigRefused(f"{vmid}.conf: {listed}", "change or remove these lines")
+        if doing:
+            raise ConfigRefused(f"cannot {doing} guest {vmid}: {listed}", "see `clusterctl guest set --help`")
+        raise ConfigRefused(f"{vmid}.conf: {listed}", f"change or remove these keys with `clusterctl guest set {vmid}`")
     return machine
+
+
+def _describe_unknown(key: str) -> str:
+    what = next((what for pattern, what in _OUTSIDE.items() if re.fullmatch(pattern, key)), "this key is")
+    return f"{key[:40]}: {what} not supported"
+
+
+def _find_shared_volumes(disks: tuple[Disk, ...]) -> list[str]:
+    first: dict[str, str] = {}
+    others = [one for one in disks if not one.read_only and first.setdefault(one.volume, one.key) != one.key]
+    return [f"{disk.key}: {first[disk.volume]} has the same volume" for disk in others]
 
 
 def parse_startup(text: str) -> Startup:
@@ -193,8 +271,8 @@ def _parse_cpu(text: str) -> tuple[str, ...]:
     given = split_properties(text, "cputype")
     model = require_match(r"(?!custom-)\w[\w.-]*", given.pop("cputype", "kvm64"))
     flags = [require_match(r"[+-]\w[\w.-]*", flag) for flag in given.pop("flags", "").split(";") if flag]
-    if given:
-        raise ValueError(f"the property {next(iter(given))[:40]} is not supported")
+    flags += ["kvm=off"] if parse_flag(given.pop("hidden", "0")) else []
+    refuse_others(given)
     return ("qemu64", *_LEVELS[model], *flags) if model in _LEVELS else (model, *flags)
 
 
@@ -202,6 +280,37 @@ def _parse_chipset(text: str) -> str:
     """Return the machine type without Proxmox VE's suffix, such as `+pve1`."""
     name = require_match(r"(type=)?(pc|q35|pc-(i440fx|q35)-\d+\.\d+)(\+pve\d+)?", text)
     return name.removeprefix("type=").partition("+")[0]
+
+
+def _parse_display(text: str) -> str:
+    given = split_properties(text, "type")
+    kind = re.sub(r"(?<=qxl)[234]|-gl", "", given.get("type", "std"))  # one screen, drawn by the processor
+    if kind.startswith(("none", "serial")):
+        return ""
+    device = _DISPLAYS[require_match("|".join(_DISPLAYS), kind)]
+    has_size = "memory" in given and kind in ("std", "qxl", "vmware")
+    return f"{device},vgamem_mb={parse_number(given['memory'], 4, 512)}" if has_size else device
+
+
+def _parse_audio(text: str) -> str:
+    device = split_properties(text, "device").get("device", "")
+    return require_match("ich9-intel-hda|intel-hda|AC97", device) if text else ""
+
+
+def _parse_rng(text: str) -> dict[str, int] | None:
+    given = split_properties(text, "source")
+    require_match("/dev/u?random", given.pop("source", "/dev/urandom"))
+    limit, period = (parse_number(given.pop(*one), 0, 1 << 31) for one in (("max_bytes", "1024"), ("period", "1000")))
+    refuse_others(given)
+    return None if not text else {"max-bytes": limit, "period": period} if limit else {}
+
+
+def _parse_watchdog(text: str) -> str:
+    given = split_properties(text, "model")
+    require_match("i6300esb", given.pop("model", "i6300esb"))
+    action = require_match("reset|shutdown|poweroff|pause|none", given.pop("action", "reset"))
+    refuse_others(given)
+    return action if text else ""
 
 
 def _parse_serial(key: str, text: str) -> int:

@@ -21,25 +21,34 @@ class Protection(NamedTuple):
     patience: seconds for which the guest stays paused on a node without quorum, before it is killed.
     node:     the id of the node that runs the guest, or 0 if the guest was stopped on purpose. A node only ever
               writes its own id, and thereby guarantees to kill the guest in time.
+    relaxed:  the mark of planned work: the seconds for which that node's guard may ignore a lost majority, or 0.
+    revision: that of the file; 0 if it is unknown.
+
+    The file's key `patience` includes `relaxed`, so nodes of version 0.3.0 wait long enough without knowing the mark.
+    If that sum is above MAX_PATIENCE, they do not restart the guest at all.
     """
 
     patience: int
     node: int
+    relaxed: int = 0
+    revision: int = 0
 
     @property
     def text(self) -> str:
-        return format_keys(self._asdict())
+        mark = {"relaxed": self.relaxed} if self.relaxed else {}
+        return format_keys({"patience": self.patience + self.relaxed, "node": self.node, **mark})
 
 
 def protection_path(vmid: int) -> str:
     return f"{PROTECTED_GUESTS}/{vmid}"
 
 
-def parse_protection(text: str) -> Protection | None:
+def parse_protection(text: str, revision: int = 0) -> Protection | None:
     """Parse a guest's protection file. Return None if the text is empty or invalid."""
     keys = read_keys(text)
     try:
-        patience = parse_number(keys.get("patience", ""), 1, MAX_PATIENCE)
-        return Protection(patience, parse_number(keys.get("node", ""), 0, 1 << 32))
+        relaxed = parse_number(keys.get("relaxed", "0"), 0, 1 << 20)
+        patience = parse_number(keys.get("patience", ""), relaxed + 1, relaxed + MAX_PATIENCE) - relaxed
+        return Protection(patience, parse_number(keys.get("node", ""), 0, 1 << 32), relaxed, revision)
     except ValueError:
         return None

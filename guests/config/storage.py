@@ -8,16 +8,16 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from clusterd.client import ConfigRefused
+from clusterd.config.section_file import Section
+from clusterd.config.storage_file import MOUNTED, NAME, is_for, read_sections, with_path
 from clusterd.paths import STORAGES
-from guests.config.devices import Disk
-from guests.config.syntax import Section, parse_flag, parse_sections, require_match
+from guests.config.devices import TPM_DISK, Disk
+from guests.config.syntax import parse_flag, require_match
 
-LOCAL_DIRECTORY = "/var/lib/vz"
-_LOCAL = Section("dir", "local", {"path": LOCAL_DIRECTORY})  # exists even if the file does not list it
-_MOUNTED = ("nfs", "cifs", "cephfs")
-_NAME = r"\w[\w.+-]{0,127}"
 _FILE = re.compile(r"([1-9]\d{0,9})/\w[\w.-]{0,200}\.(raw|qcow2)|iso/\w[\w.+-]{0,200}\.(?:iso|img)", re.ASCII)
-_DEVICE = re.compile(r"vm-([1-9]\d{0,9})-[\w-]{1,80}", re.ASCII)
+_IMPORT = re.compile(r"import/\w[\w.+-]{0,200}", re.ASCII)
+_LINKED = re.compile(r"(\d+/[^/]+)/(\d+/[^/]+\.qcow2)", re.ASCII)
+_DEVICE = re.compile(r"(?:vm|base)-([1-9]\d{0,9})-[\w-]{1,80}", re.ASCII)
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,26 +46,35 @@ class Volume:
     name:   its name in the storage, such as `100/vm-100-disk-0.qcow2` or `vm-100-disk-0`.
     owner:  the number of the guest for which it was created; 0 for the image of a CD.
     format: raw or qcow2.
+    base:   the name of the template's volume, if this one was created as its linked clone; otherwise "".
+    window: the number of bytes at its start that a guest sees; 0 for all.
     """
 
     storage: Storage
     name: str
     owner: int
     format: str
+    base: str = ""
+    window: int = 0
 
     def __str__(self) -> str:
-        return f"{self.storage.name}:{self.name}"
+        return f"{self.storage.name}:{self.base}/{self.name}" if self.base else f"{self.storage.name}:{self.name}"
+
+    @property
+    def parent(self) -> Volume:
+        """The template's volume of a linked clone."""
+        return Volume(self.storage, self.base, int(self.base.partition("/")[0]), self.base.rpartition(".")[2])
 
     def variant(self, suffix: str) -> Volume:
         """Return this volume with a suffix added to its name. Guest configurations cannot refer to such names."""
-        return replace(self, name=f"{self.name}.{suffix}")
+        return replace(self, name=f"{self.name}.{suffix}", base="")
 
 
 class Storages:
     """The storages that one node can use. Each section of storage.cfg is interpreted only when a guest needs it."""
 
     def __init__(self, text: str, node: str) -> None:
-        self._sections = {section.name: section for section in (_LOCAL, *parse_sections(text))}
+        self._sections = read_sections(text)
         self._node = node
 
     def usable(self) -> list[Storage]:
@@ -84,7 +93,7 @@ class Storages:
                 raise ValueError(f"there is no such storage; there are {', '.join(self._sections)}")
             if parse_flag(section.values.get("disable", "0")):
                 raise ValueError("it is disabled")
-            if self._node not in section.values.get("nodes", self._node).split(","):
+            if not is_for(section, self._node):
                 raise ValueError(f"its list of nodes does not include {self._node}")
             return _parse_storage(section)
         except ValueError as error:
@@ -94,12 +103,25 @@ class Storages:
         """Return the volume `STORAGE:NAME`. Raises ConfigRefused."""
         storage_name, _, name = text.partition(":")
         storage = self.find(storage_name)
-        if storage.kind == "dir" and (found := _FILE.fullmatch(name)):
-            return Volume(storage, name, int(found[1] or 0), found[2] or "raw")
+        base, name = linked.groups() if storage.kind == "dir" and (linked := _LINKED.fullmatch(name)) else ("", name)
+        if storage.kind == "dir" and (found := _FILE.fullmatch(name)) and _FILE.fullmatch(base or name):
+            return Volume(storage, name, int(found[1] or 0), found[2] or "raw", base)
         if storage.kind != "dir" and (found := _DEVICE.fullmatch(name)):
             return Volume(storage, name, int(found[1]), "raw")
-        kinds = "templates, linked clones and formats other than raw and qcow2 are not supported"
+        kinds = "formats other than raw and qcow2, and linked clones on ZFS, are not supported"
+        if storage.kind == "dir" and (found := _DEVICE.fullmatch(name)):  # guides assume a storage of LVM
+            kinds = f"a file has a name such as {storage_name}:{found[1]}/{name}.raw"
         raise ConfigRefused(f"the volume {text[:120]} cannot be used: {kinds}")
+
+    def importable(self, text: str) -> Volume:
+        """Return the volume that `import-from` names: also a file in a storage's `import`. Raises ConfigRefused."""
+        storage_name, _, name = text.partition(":")
+        if not name:
+            raise ConfigRefused("import-from must name a volume here", "put the image into a storage's folder `import`")
+        storage = self.find(storage_name)
+        return (
+            Volume(storage, name, 0, "raw") if storage.kind == "dir" and _IMPORT.fullmatch(name) else self.volume(text)
+        )
 
     def volumes(self, disks: Iterable[Disk]) -> dict[str, Volume]:
         """Return disk key -> volume, skipping empty drives.
@@ -109,7 +131,9 @@ class Storages:
         found = {}
         for disk in filter(lambda disk: disk.volume, disks):
             try:
-                found[disk.key] = self.volume(disk.volume)
+                found[disk.key] = volume = replace(self.volume(disk.volume), window=disk.window)
+                if disk.key == TPM_DISK and volume.format != "raw":
+                    raise ConfigRefused(f"the volume {volume} must have the format raw")
             except ConfigRefused as error:
                 raise ConfigRefused(f"{disk.key}: {error.message}") from None
         return found
@@ -127,30 +151,30 @@ class Storages:
                 raise ConfigRefused(f"{key}: the local volume {volume} belongs to another guest")
         return found
 
-    def new_volume(self, storage_name: str, vmid: int, number: int) -> Volume:
+    def new_volume(self, storage_name: str, vmid: int, number: int, image_format: str = "qcow2") -> Volume:
         """Return the Volume for a guest's new disk, named as in Proxmox VE: for example, `vm-100-disk-0`.
 
-        Raises ConfigRefused if the storage cannot be used.
+        image_format: applies only to a file. Raises ConfigRefused if the storage cannot be used.
         """
         name = f"vm-{vmid}-disk-{number}"
         in_directory = self.find(storage_name).kind == "dir"
-        return self.volume(f"{storage_name}:{vmid}/{name}.qcow2" if in_directory else f"{storage_name}:{name}")
+        return self.volume(f"{storage_name}:{vmid}/{name}.{image_format}" if in_directory else f"{storage_name}:{name}")
 
 
 def _parse_storage(section: Section) -> Storage:
-    kind, name, values = section
+    kind, name, values = with_path(section)
 
-    def read(key: str, pattern: str, default: str = "") -> str:
-        if not values.get(key, default):
+    def read(key: str, pattern: str) -> str:
+        if not values.get(key):
             raise ValueError(f"the key {key} is missing")
-        return require_match(pattern, values.get(key, default))
+        return require_match(pattern, values[key])
 
-    require_match(_NAME, name)
+    require_match(NAME, name)
     shared = parse_flag(values.get("shared", "0"))
     if "content-dirs" in values:
         raise ValueError("the key content-dirs is not supported")
-    if kind in _MOUNTED:
-        path = read("path", "/[ -~]*", f"/mnt/pve/{name}")
+    if kind in MOUNTED:
+        path = read("path", "/[ -~]*")
         return Storage(name, "dir", path, shared=True, mount=path)
     if kind == "dir":
         path, mount = read("path", "/[ -~]*"), values.get("is_mountpoint", "0")
@@ -158,9 +182,9 @@ def _parse_storage(section: Section) -> Storage:
             mount = path if parse_flag(mount) else ""
         return Storage(name, kind, path, shared=shared, mount=mount)
     if kind == "lvm":
-        return Storage(name, kind, read("vgname", _NAME), shared=shared)
+        return Storage(name, kind, read("vgname", NAME), shared=shared)
     if kind == "lvmthin":
-        return Storage(name, kind, read("vgname", _NAME), pool=read("thinpool", _NAME))
+        return Storage(name, kind, read("vgname", NAME), pool=read("thinpool", NAME))
     if kind == "zfspool":
-        return Storage(name, kind, read("pool", f"{_NAME}(/{_NAME})*"))
+        return Storage(name, kind, read("pool", f"{NAME}(/{NAME})*"))
     raise ValueError(f"the type {kind} is not supported")

@@ -1,25 +1,11 @@
-"""Parses the two constructs common to Proxmox VE's configuration files: property lists and sections.
-
-property list: `virtio=BC:24:11:00:00:01,bridge=vmbr0`
-section:       a line `KIND: NAME`, followed by indented lines `KEY VALUE`
-"""
+"""Parses the values in Proxmox VE's configuration files, such as the list `virtio=BC:24:11:00:00:01,bridge=vmbr0`."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Collection, Iterable
 
-_HEADER = re.compile(r"([a-z0-9]+):\s*(\S+)\s*")
 _TRUE, _FALSE = ("1", "on", "yes", "true"), ("0", "off", "no", "false")
-
-
-class Section(NamedTuple):
-    """A section of a file such as storage.cfg. A key without a value has the value `1`."""
-
-    kind: str
-    name: str
-    values: dict[str, str]
 
 
 def split_properties(text: str, first: str = "") -> dict[str, str]:
@@ -59,25 +45,7 @@ def require_match(pattern: str, text: str) -> str:
     return text
 
 
-def parse_sections(text: str) -> list[Section]:
-    """Return the sections of a file. Comments, and lines outside any section, are skipped."""
-    sections: list[Section] = []
-    values: dict[str, str] = {}
-    for line in text.splitlines():
-        words = line.split(maxsplit=1)
-        if not words or words[0].startswith("#"):
-            continue
-        if line[0].isspace():
-            values[words[0]] = words[1].strip() if words[1:] else "1"
-            continue
-        values = {}
-        if header := _HEADER.fullmatch(line):
-            sections.append(Section(header[1], header[2], values))
-    return sections
-
-
-def format_sections(sections: Iterable[Section]) -> str:
-    return "\n".join(
-        f"{one.kind}: {one.name}\n" + "".join(f"\t{key} {value}\n" for key, value in one.values.items())
-        for one in sections
-    )
+def refuse_others(given: Iterable[str], accepted: Collection[str] = ()) -> None:
+    """Raise ValueError if a property is not among the accepted ones."""
+    if others := [name for name in given if name not in accepted]:
+        raise ValueError(f"the property {others[0][:40]} is not supported")

@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from clusterd.host.deadlines import systemctl
-from guests.fencing.timing import MAX_WATCHDOG
+from guests.core.timing import MAX_WATCHDOG
 
 HINT = f"set RuntimeWatchdogSec={MAX_WATCHDOG} in /etc/systemd/system.conf, then run `systemctl daemon-reexec`"
 _DEVICES = Path("/sys/class/watchdog")

@@ -13,7 +13,8 @@ from collections.abc import Iterable
 from pathlib import Path, PurePath
 
 from clusterd.client import ConfigRefused
-from guests.config.storage import LOCAL_DIRECTORY, Storage
+from clusterd.config.storage_file import LOCAL_DIRECTORY
+from guests.config.storage import Storage
 from guests.qemu.paths import sync_path
 
 _HEADER = "# The places in which guests may have volumes on this host. See: clusterctl storage --help\n"

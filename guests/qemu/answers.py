@@ -34,6 +34,10 @@ class _Bitmap(TypedDict):
     count: _Count
 
 
+class _Server(TypedDict):
+    id: _Name
+
+
 class _Details(TypedDict, total=False):
     compat: _Text
 
@@ -59,6 +63,8 @@ _Job = TypedDict(
 )
 _Memory = TypedDict("_Memory", {"dirty-sync-count": _Count, "remaining": _Count, "total": _Count})
 _Migration = TypedDict("_Migration", {"status": _Name, "error-desc": _Text, "ram": _Memory}, total=False)
+_Totals = TypedDict("_Totals", {"rd_bytes": _Count, "wr_bytes": _Count})  # noqa: UP013  like the others
+_Statistics = TypedDict("_Statistics", {"node-name": NotRequired[_Name], "stats": _Totals})
 _Added = TypedDict("_Added", {"fdset-id": _Count})
 _Set = TypedDict("_Set", {"fdset-id": _Count, "fds": Annotated[list[_Descriptor], _FEW]})
 
@@ -66,8 +72,10 @@ _SHAPES: dict[str, Any] = {
     "query-status": _Status,
     "query-named-block-nodes": Annotated[list[_Node], _FEW],
     "query-jobs": Annotated[list[_Job], _FEW],
+    "query-blockstats": Annotated[list[_Statistics], _FEW],
     "query-migrate": _Migration,
     "query-fdsets": Annotated[list[_Set], _FEW],
+    "query-vnc-servers": Annotated[list[_Server], _FEW],
     "add-fd": _Added,
     "qom-get": _Name,
 }

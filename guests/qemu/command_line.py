@@ -10,12 +10,17 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from guests.config.devices import CARD_MODELS, Card, Disk
+from guests.config.devices import CARD_MODELS, EFI_DISK, TPM_DISK, Card, Disk
 from guests.config.machine import Machine
+from guests.qemu.tap import Tap
 from guests.qemu.volumes import Image
 
 SANDBOX = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny"
-_SLOTS = {"vga": 2, "balloon": 3, "scsi": 5, "sata": 7, "agent": 8, "virtio": 10, "net": 18}
+FIRMWARE = "firmware"
+"""The block node with the program of the UEFI firmware."""
+_SLOTS = {"vga": 2, "balloon": 3, "watchdog": 4, "scsi": 5, "sata": 7, "agent": 8, "virtio": 10, "net": 18}
+_SLOTS |= {"rng": 25, "audio": 26, "usb": 27}
+_BASES = 1000  # added to the number of an image's fd set, it gives that of its base
 _UNALIGNED = 8
 """KiB that are added to each memory block of an emulated guest, to work around a bug in QEMU 7.2.
 
@@ -35,13 +40,15 @@ class Descriptors(NamedTuple):
     taps:     TAP devices, by the configuration key of their network card, such as net0.
     console:  the file that receives the output of the first serial port; None if there is no serial port.
     lifeline: the read end of a pipe, if any. Closing the write end kills QEMU; see Launch.
+    tpm:      a pair of connected sockets, for QEMU and for swtpm; empty if the guest has no TPM.
     """
 
     sockets: Mapping[str, int]
     images: Mapping[str, Image]
-    taps: Mapping[str, int]
+    taps: Mapping[str, Tap]
     console: int | None = None
     lifeline: int | None = None
+    tpm: tuple[int, ...] = ()
 
 
 def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> list[str]:
@@ -49,11 +56,15 @@ def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> 
 
     incoming: True to wait for an incoming migration instead of booting.
     """
-    cds = [disk.key for disk in machine.disks if disk.cdrom]
+    cds = [FIRMWARE, *(disk.key for disk in machine.disks if disk.cdrom)]
     pairs = [*_common(machine.name, given, cds), *_board(machine), *_ports(machine, given), *_controllers(machine)]
-    pairs += [("-device", _disk(machine, disk)) for disk in machine.disks]
+    pairs += [("-device", _disk(machine, disk)) for disk in machine.disks if disk.key not in (EFI_DISK, TPM_DISK)]
     for card in machine.cards:
-        pairs += [("-netdev", f"tap,id={card.key},fd={given.taps[card.key]}"), ("-device", _card(machine, card))]
+        tap = given.taps[card.key]
+        # vhost may lack features of virtio that a guest of level 1 already uses, and QEMU would refuse its migration.
+        vhost = "" if tap.vhost is None or machine.level == 1 else f",vhost=on,vhostfd={tap.vhost}"
+        pairs += [("-netdev", f"tap,id={card.key},fd={tap.descriptor}{vhost}"), ("-device", _card(machine, card, tap))]
+    pairs += _extras(machine, given)
     return _flatten([*pairs, *([("-incoming", "defer")] if incoming else [])])
 
 
@@ -67,8 +78,12 @@ def block_node(name: str, image: Image, fdset: int, *, locks: bool = True) -> di
     shared = {"read-only": len(image.descriptors) == 1, "discard": "unmap", "cache": {"direct": image.direct}}
     file = {"driver": "host_device" if image.is_device else "file", "filename": f"/dev/fdset/{fdset}"}
     file["locking"] = _switch(locks)
-    backing = {"backing": None} if image.format == "qcow2" else {}
-    return {"driver": image.format, "node-name": name, **shared, **backing, "file": {**file, **shared}}
+    node: dict[str, Any] = {"driver": image.format, **shared, "file": {**file, **shared}}
+    if image.format == "qcow2":
+        node["backing"] = image.base and block_node(f"base-{name}", image.base, fdset + _BASES)
+    if image.window:
+        node = {"driver": "raw", **shared, "size": image.window, "file": node}
+    return {"node-name": name, **node}
 
 
 def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
@@ -78,8 +93,8 @@ def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
 def _common(name: str, given: Descriptors, cds: Collection[str] = ()) -> Arguments:
     """Yield the command-line options that all QEMU processes share.
 
-    cds: the keys of the CD drives. Their images are opened without file locking, because any other QEMU process could
-         hold a conflicting lock on them.
+    cds: the keys of the CD drives and the firmware. Their images are opened without file locking, because any other
+         QEMU process could hold a conflicting lock on them.
     """
     yield from (("-name", name), ("-display", "none"), ("-sandbox", SANDBOX), ("-msg", "timestamp=on"))
     for monitor in ("monitor", "power"):
@@ -87,17 +102,28 @@ def _common(name: str, given: Descriptors, cds: Collection[str] = ()) -> Argumen
         yield "-mon", f"chardev={monitor},mode=control"
     for fdset, (key, image) in enumerate(given.images.items(), 1):
         yield from (("-add-fd", f"fd={descriptor},set={fdset}") for descriptor in image.descriptors)
+        for descriptor in image.base.descriptors if image.base else ():
+            yield "-add-fd", f"fd={descriptor},set={fdset + _BASES}"
         yield "-blockdev", json.dumps(block_node(key, image, fdset, locks=key not in cds))
 
 
 def _socket(name: str, given: Descriptors) -> str:
-    return f"socket,id={name},fd={given.sockets[name]},server=on,wait=off"
+    # The service connects before QEMU runs. If QEMU accepted that in its main loop, it would race with the thread that
+    # takes the monitor over, and might greet twice or crash.
+    return f"socket,id={name},fd={given.sockets[name]},server=on,wait={_switch(name == 'monitor')}"
 
 
 def _board(machine: Machine) -> Arguments:
     # Omit the description after a migration's last byte. If sending it failed, the source would resume a guest
     # that the target has received completely.
-    yield "-machine", f"{machine.chipset},suppress-vmdesc=on{'' if machine.acpi else ',acpi=off'}"
+    board = [machine.chipset, "suppress-vmdesc=on", *([] if machine.acpi else ["acpi=off"])]
+    if machine.level > 1 and machine.serial_display:
+        board.append("graphics=off")  # SeaBIOS then uses the serial port as its screen and keyboard
+    if machine.firmware:
+        board += [f"pflash0={FIRMWARE}", f"pflash1={EFI_DISK}", *(["smm=on"] if machine.firmware.has_smm else [])]
+        if machine.firmware.has_smm:
+            yield "-global", "driver=cfi.pflash01,property=secure,value=on"
+    yield "-machine", ",".join(board)
     yield "-accel", "kvm" if machine.kvm else "tcg"
     model, *features = machine.cpu
     if machine.kvm:
@@ -124,10 +150,34 @@ def _board(machine: Machine) -> Arguments:
             yield "-device", f"ioh3420,id=port{port},{address},port={port + 1},chassis={port + 1}"
         yield "-device", "i82801b11-bridge,id=dmi,bus=pcie.0,addr=0x1e"
         yield "-device", "pci-bridge,id=pci.0,bus=dmi,addr=1,chassis_nr=1"
-    if machine.graphics:
-        yield "-device", f"VGA,{'bus=pcie.0,addr=1' if _is_q35(machine) else _slot('vga')}"
+    if machine.display:
+        card = machine.display if machine.level > 1 else "VGA"
+        yield "-device", f"{card},{'bus=pcie.0,addr=1' if _is_q35(machine) else _slot('vga')}"
+        yield "-vnc", "none"  # it listens nowhere, and gets its clients by `add_client`
     if machine.balloon:
         yield "-device", f"virtio-balloon-pci,{_slot('balloon')},free-page-reporting=on"
+
+
+def _extras(machine: Machine, given: Descriptors) -> Arguments:
+    if machine.tablet and machine.level > 1:
+        yield "-device", f"qemu-xhci,id=usb,{_slot('usb')}"
+        yield "-device", "usb-tablet,bus=usb.0"
+    if machine.rng is not None:
+        yield "-object", "rng-builtin,id=rng"
+        limits = (f"{name}={value}" for name, value in machine.rng.items())
+        yield "-device", ",".join(["virtio-rng-pci,rng=rng", _slot("rng"), *limits])
+    if machine.watchdog:
+        yield "-device", f"i6300esb,{_slot('watchdog')}"
+        yield "-action", f"watchdog={machine.watchdog}"
+    if machine.audio:
+        yield "-audiodev", "none,id=audio"
+        yield "-device", f"{machine.audio},{_slot('audio')}{',audiodev=audio' if machine.audio == 'AC97' else ''}"
+        if machine.audio != "AC97":
+            yield "-device", "hda-duplex,audiodev=audio"
+    if given.tpm:
+        yield "-chardev", f"socket,id=swtpm,fd={given.tpm[0]}"
+        yield "-tpmdev", "emulator,id=tpm,chardev=swtpm"
+        yield "-device", "tpm-tis,tpmdev=tpm"
 
 
 def _ports(machine: Machine, given: Descriptors) -> Arguments:
@@ -146,8 +196,11 @@ def _ports(machine: Machine, given: Descriptors) -> Arguments:
 
 def _controllers(machine: Machine) -> Arguments:
     buses = {disk.bus for disk in machine.disks}
+    threads = {"scsi" if disk.bus == "scsi" else disk.key for disk in machine.disks if disk.iothread}
+    yield from (("-object", f"iothread,id=io-{name}") for name in sorted(threads))
     if "scsi" in buses:
-        yield "-device", f"{machine.controller},id=scsi,{_slot('scsi')}"
+        thread = ",iothread=io-scsi" if "scsi" in threads and machine.controller == "virtio-scsi-pci" else ""
+        yield "-device", f"{machine.controller},id=scsi,{_slot('scsi')}{thread}"
     if "sata" in buses:
         yield "-device", f"ahci,id=sata,{_slot('sata')}"
 
@@ -156,6 +209,7 @@ def _disk(machine: Machine, disk: Disk) -> str:
     kind, index = "cd" if disk.cdrom else "hd", disk.index
     if disk.bus == "virtio":
         words = ["virtio-blk-pci", _slot("virtio", index), f"discard={_switch(disk.discard)}"]
+        words += [f"iothread=io-{disk.key}"] if disk.iothread else []
     elif disk.bus == "scsi":
         address = f"scsi-id=0,lun={index}" if machine.controller == "virtio-scsi-pci" else f"scsi-id={index}"
         words = [f"scsi-{kind}", "bus=scsi.0", address, f"device_id=drive-{disk.key}"]
@@ -165,15 +219,16 @@ def _disk(machine: Machine, disk: Disk) -> str:
         words = [f"ide-{kind}", f"bus=ide.{index}" if _is_q35(machine) else f"bus=ide.{index // 2},unit={index % 2}"]
     if disk.bus != "virtio" and not disk.cdrom:
         words += [*([] if disk.discard else ["discard_granularity=0"]), *(["rotation_rate=1"] if disk.ssd else [])]
-    if disk.volume:
+    if disk.volume or disk.seed:
         words += [f"drive={disk.key}", *([] if disk.cdrom else [f"write-cache={_switch(disk.write_cache)}"])]
     words += [f"serial={disk.serial}"] if disk.serial else []
     return ",".join([*words, f"id=disk-{disk.key}", *_boot_index(machine, disk.key)])
 
 
-def _card(machine: Machine, card: Card) -> str:
+def _card(machine: Machine, card: Card, tap: Tap) -> str:
     words = [CARD_MODELS[card.model], f"netdev={card.key}", f"mac={card.mac}", _slot("net", card.index)]
-    words += [f"host_mtu={card.mtu}"] if card.mtu and card.model == "virtio" else []
+    mtu = card.mtu if card.mtu != 1 else tap.mtu if machine.level > 1 else 0
+    words += [f"host_mtu={mtu}"] if mtu and card.model == "virtio" else []
     return ",".join([*words, *(_boot_index(machine, card.key) or ["romfile="])])
 
 

@@ -13,9 +13,12 @@ from typing import Any
 
 from clusterd.client import Failed
 from clusterd.host import kernel
+from clusterd.host.process_stat import read_stat
 from clusterd.host.waiting import Deadline
+from guests.config.devices import TPM_DISK
 from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
 from guests.qemu.paths import Process, read_record, write_record
+from guests.qemu.quiescing import FROZEN
 
 POLL = 0.1
 """Seconds between two checks of an operation's progress, unless an event comes earlier."""
@@ -28,11 +31,16 @@ class Instance:
 
     text:        the guest's configuration file at the time QEMU started.
     since:       Unix time at which QEMU started.
-    sizes:       disk key -> size in bytes when QEMU started. Empty if it was started by version 0.3.0.
+    sizes:       disk key -> size in bytes. Empty if it was started by version 0.3.0.
+    level:       the level of its hardware (guests/config/machine.py).
+    taps:        the key of each network card -> the name of its tap device. Empty if started by version 0.3.0.
+    is_incoming: True if the guest did not boot in this process, or if version 0.3.0 has started it.
+    addresses:   those that the guest's agent has last reported.
     key_file:    the file that holds the TLS key during a transfer. Inside its sandbox, QEMU can reach the file's
                  directory only as `key_folder_inside`.
     status:      QEMU's last known run state: prelaunch, running, paused, postmigrate ...
     stopped_at:  the event loop's time at which the guest was last paused.
+    holding:     locked while a copy freezes or pauses the guest, and while that is being undone.
     powered_off: True if the guest has switched itself off, or clusterd-guests has stopped it.
     on_change:   called when `status` has changed or the process has exited.
     """
@@ -43,11 +51,16 @@ class Instance:
         self.text: str = launch["text"]
         self.since: int = launch["since"]
         self.sizes: dict[str, int] = launch.get("sizes", {})
+        self.level: int = launch.get("level", 1)
+        self.taps: dict[str, str] = launch.get("taps", {})
+        self.is_incoming: bool = launch.get("incoming", True)
+        self.addresses: list[str] = []
         self.key_file = folder / "keys/keys.psk"
         self.key_folder_inside = f"/proc/self/fd/{launch['keys']}"
         self.status = "prelaunch"
         self.stopped_at = 0.0
         self.powered_off = False
+        self.holding = asyncio.Lock()
         self.ended = asyncio.Event()
         self._on_change = on_change
         self._changed = asyncio.Event()
@@ -65,8 +78,30 @@ class Instance:
         if seconds:
             write_record(self.folder / "patience", seconds)
         else:
-            (self.folder / "patience").unlink(missing_ok=True)
+            for record in ("patience", "relaxed"):
+                (self.folder / record).unlink(missing_ok=True)
             self.process.send(signal.SIGCONT)  # the guard may have paused it
+
+    @property
+    def relaxed_until(self) -> float:
+        """The boot time until which the guard lets this guest run without a majority; 0 if it never did."""
+        return float(read_record(self.folder / "relaxed") or 0)
+
+    def set_relaxed(self, until: float) -> None:
+        write_record(self.folder / "relaxed", until)
+
+    def has_lost_tpm(self) -> bool:
+        """Return True if swtpm has ended. Its parent (tpm.py) then ends too, and QEMU never collects that child."""
+        with suppress(OSError):
+            children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
+            return TPM_DISK in self.sizes and any(read_stat(pid).ended for pid in children.read_text().split())
+        return False
+
+    def amend(self, text: str, sizes: dict[str, int] | None = None) -> None:
+        """Record a change that was applied to the running guest: its new configuration, and new sizes of disks."""
+        self.text, self.sizes = text, self.sizes and self.sizes | (sizes or {})
+        changes = {"text": text, **({"sizes": self.sizes} if self.sizes else {})}
+        write_record(self.folder / "launch", read_record(self.folder / "launch") | changes)
 
     async def read_status(self) -> str:
         """Ask QEMU for its run state. Raises QemuGone."""
@@ -129,6 +164,8 @@ class Instance:
 
     def _on_event(self, name: str) -> None:
         self.powered_off |= name == "SHUTDOWN"
+        if name == "RESET":
+            (self.folder / FROZEN).unlink(missing_ok=True)
         if name == "STOP":
             self.stopped_at = asyncio.get_running_loop().time()
         if name in _STATE_EVENTS:
@@ -152,6 +189,8 @@ class Instance:
             os.waitpid(self.process.pid, os.WNOHANG)
         await self._monitor.close()
         self.key_file.unlink(missing_ok=True)
+        if TPM_DISK in self.sizes:  # its last change may be on the way to the volume
+            await self.wait_for_output()
         self.ended.set()
         self._changed.set()
         self._on_change()

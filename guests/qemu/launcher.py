@@ -29,10 +29,12 @@ from clusterd.control import sockets
 from clusterd.host.children import NOBODY
 from clusterd.host.process_stat import read_stat
 from clusterd.host.program import module_command, module_environment
+from guests.config.devices import EFI_DISK, TPM_DISK
 from guests.config.machine import Machine
 from guests.config.storage import Volume
-from guests.qemu import command_line
-from guests.qemu.command_line import Descriptors
+from guests.qemu import command_line, media
+from guests.qemu.answers import clean_text
+from guests.qemu.command_line import FIRMWARE, Descriptors
 from guests.qemu.instance import Instance
 from guests.qemu.limits import Limits, compute_limits, read_size
 from guests.qemu.monitor import QemuGone
@@ -55,8 +57,14 @@ def check_hardware(machine: Machine) -> None:
     """Raise ConfigRefused if this host or its QEMU does not support a guest's hardware. Blocks for a moment."""
     find_program(QEMU)
     if machine.kvm and not _KVM.exists():
-        hint = "enable virtualization in its firmware, or add `kvm: 0` to emulate the processor"
+        hint = f"enable virtualization in its firmware, or emulate it with `clusterctl guest set {machine.vmid} kvm=0`"
         raise ConfigRefused(f"{machine.vmid}.conf: kvm: this host has no {_KVM}", hint)
+    if machine.firmware:
+        media.find_code(machine.firmware)
+    if machine.disk(TPM_DISK):
+        find_program("swtpm")
+    if machine.seed:
+        find_program("genisoimage")
     if machine.chipset not in ("pc", "q35"):
         known = [line.partition(" ")[0] for line in run_program(QEMU, "-machine", "help").splitlines()]
         if machine.chipset not in known:
@@ -96,7 +104,7 @@ class Launcher:
         incoming: True if the guest is migrating to this node.
         patience: seconds without a majority after which the guest is killed; 0 if the guest is not protected.
         """
-        record = {"text": text, "down": machine.startup.down}
+        record = {"text": text, "down": machine.startup.down, "level": machine.level, "incoming": incoming}
         prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
         return await self._launch(self._paths.log(machine.vmid), str(machine.vmid), machine, record, prepare)
 
@@ -145,15 +153,23 @@ class Launcher:
             for disk in machine.disks
             if disk.volume
         }
+        for disk in (disk for disk in machine.disks if disk.seed):
+            images[disk.key] = _keep_image(opened, media.open_seed(machine.seed, folder))
+        if machine.firmware:
+            images[FIRMWARE] = _keep_image(opened, media.open_code(machine.firmware))
+            images[EFI_DISK] = images.get(EFI_DISK) or _keep_image(opened, media.open_variables(machine.firmware))
+        tpm = [opened.enter_context(end).fileno() for end in socket.socketpair()] if TPM_DISK in images else []
         taps = {}
         for card in machine.cards:
             name = "tap%d" if self._paths.in_lab else f"tap{machine.vmid}i{card.index}"  # a lab's nodes share a host
-            taps[card.key] = _keep(opened, open_tap(name, card))
+            tap = taps[card.key] = open_tap(name, card, vhost=machine.kvm and card.model == "virtio")
+            for descriptor in filter(None, (tap.descriptor, tap.vhost)):
+                _keep(opened, descriptor)
         console = self._paths.console(machine.vmid)
         console.unlink(missing_ok=True)
         ports = [*(f"serial{number}" for number in machine.serials), *(["agent"] if machine.agent else [])]
         output = _keep(opened, _open_log(console)) if machine.serials else None
-        given = Descriptors(_listen(folder, opened, ports), images, taps, output)
+        given = Descriptors(_listen(folder, opened, ports), images, taps, output, tpm=tuple(tpm))
         return command_line.guest_arguments(machine, given, incoming=incoming), given
 
     async def _launch(
@@ -179,7 +195,7 @@ class Launcher:
         except QemuGone as error:
             await instance.kill()
             await instance.wait_for_output()
-            raise Failed(f"QEMU did not start: {_last_message(log, before) or error.message}") from None
+            raise Failed(f"QEMU did not start: {last_message(log, before) or error.message}") from None
         return instance
 
     def _clear(self, folder: Path) -> None:
@@ -206,11 +222,13 @@ class Launcher:
         with ExitStack() as opened:
             arguments, given = prepare(folder, opened)
             keys = _keep(opened, os.open(folder / "keys", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
-            images = [descriptor for image in given.images.values() for descriptor in image.descriptors]
-            descriptors = [keys, *given.sockets.values(), *images, *given.taps.values()]
-            descriptors += filter(None, [given.console, given.lifeline])
+            images = [descriptor for image in given.images.values() for descriptor in image.all_descriptors]
+            taps = [descriptor for tap in given.taps.values() for descriptor in (tap.descriptor, tap.vhost)]
+            descriptors = [keys, *given.sockets.values(), *images, *given.tpm]
+            descriptors += filter(None, [*taps, given.console, given.lifeline])
             sizes = {key: read_size(image) for key, image in given.images.items()}
-            write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys, "sizes": sizes})
+            found = {"keys": keys, "sizes": sizes, "taps": {key: tap.name for key, tap in given.taps.items()}}
+            write_record(folder / "launch", {**record, "since": int(time.time()), **found})
             log = _keep(opened, _open_log(log_path))
             lock = _keep(opened, os.open(folder / "output", os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600))
             fcntl.flock(lock, fcntl.LOCK_EX)
@@ -218,6 +236,9 @@ class Launcher:
             resources = [(resource.RLIMIT_FSIZE, limits.file_size), (resource.RLIMIT_CORE, 0)]
             command = [find_program(QEMU), *arguments]
             launch = Launch(command, descriptors, log, given.console, lock, resources, given.lifeline)
+            if machine and (state := machine.disk(TPM_DISK)):
+                swtpm = [find_program("swtpm"), "socket", *(["--tpm2"] if state.version == "v2.0" else [])]
+                launch = launch._replace(tpm=(swtpm, given.tpm[1], given.images[TPM_DISK].descriptors[-1]))
             return (_start_unit if self.uses_systemd else _start_process)(folder, launch, limits)
 
 
@@ -312,10 +333,12 @@ def _open_log(path: Path) -> int:
     return os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
 
 
-def _last_message(log: Path, offset: int) -> str:
+def last_message(log: Path, offset: int, *, only_errors: bool = False) -> str:
     """Return the last error message in QEMU's log after `offset`.
 
     The prefix that QEMU adds, consisting of its program name and the offending option, is removed.
+
+    only_errors: False to return any last line if QEMU has written no error.
     """
     with suppress(OSError), log.open("rb") as file:
         file.seek(offset)
@@ -323,6 +346,8 @@ def _last_message(log: Path, offset: int) -> str:
         if "support requested features" in text:  # fixed format
             lacking = ", ".join(re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)[:20])  # fixed format
             return f"cpu: this host's processors lack {lacking or 'some of its features'}"
-        errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line] or lines[-1:]
-        return errors[-1].rpartition(f"{QEMU}: ")[2].rpartition("}: ")[2][-300:] if errors else ""
+        lines = [line for line in lines if ": info: " not in line]
+        errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line]
+        errors = errors or ([] if only_errors else lines[-1:])
+        return clean_text(errors[-1].rpartition(f"{QEMU}: ")[2].rpartition("}: ")[2][-300:]) if errors else ""
     return ""

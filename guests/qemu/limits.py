@@ -56,7 +56,7 @@ def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits
         if len(image.descriptors) > 1:
             # A qcow2 image keeps its snapshots, and may get all blocks anew. Replication stores any disk's changes so.
             kept = os.fstat(image.descriptors[0]).st_size if image.format == "qcow2" else 0
-            largest = kept + size * 9 // 8 + _METADATA
+            largest = kept + largest_file(size)
             file_size = max(file_size, largest)
             memory += largest if _is_in_memory(image) else 0
     tasks = _THREADS + 2 * cpus
@@ -64,8 +64,15 @@ def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits
     return Limits(*(min(one, 1 << 62) for one in (memory, tasks, mapped, file_size)))
 
 
+def largest_file(size: int) -> int:
+    """Return the size in bytes that the image of a disk of `size` bytes may reach, without snapshots."""
+    return size * 9 // 8 + _METADATA
+
+
 def read_size(image: Image) -> int:
-    """Return an image's virtual size in bytes. Source: QEMU's docs/interop/qcow2, "Header"."""
+    """Return the size in bytes that a guest sees of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
+    if image.window:
+        return image.window
     if image.format != "qcow2":
         return -(-os.lseek(image.descriptors[0], 0, os.SEEK_END) // 512) * 512
     with mmap.mmap(-1, 4096) as header:  # aligned, as O_DIRECT requires

@@ -38,7 +38,7 @@ def relay_output(descriptors: Collection[int], lock: int) -> None:
         os.close(writing)
     if os.fork() == 0:
         try:
-            _isolate({lock, *files, *files.values()})
+            isolate({lock, *files, *files.values()})
             _copy(files)
         finally:
             os._exit(0)
@@ -67,8 +67,8 @@ def trim_file(path: Path) -> None:
             os.close(descriptor)
 
 
-def _isolate(kept: set[int]) -> None:
-    """Close QEMU's disks and sockets in the relay process, and prevent QEMU from tracing that process."""
+def isolate(kept: set[int]) -> None:
+    """Close all but the `kept` descriptors in a helper process, and prevent QEMU from tracing that process."""
     for number in {*map(int, os.listdir("/proc/self/fd"))} - kept:  # noqa: PTH208
         with suppress(OSError):  # that of the listing
             os.close(number)

@@ -5,14 +5,18 @@
         process         the process id and start time
         launch          the launch time, and the guest's configuration and disk sizes at that time
         patience        exists if the guest is protected; see guests/config/protection.py
+        relaxed         the boot time until which the guest needs no majority; see guests/core/planned_work.py
+        frozen, held    exist while the guest may be held for a copy; see quiescing.py
+        booted          exists once the guest has found a system to boot
         output          locked until all of QEMU's output has been written to the console file and the log
         monitor, power  two QMP sockets: one for the service, and one for use during host shutdown
         serialN, agent  the sockets of the serial ports and of the guest agent
         keys/keys.psk   the TLS key of a transfer
     RUN/NUMBER.console  the output of the guest's first serial port since its last start on this node
     RUN/boot            the guests that have yet to be started after this boot
+    RUN/planned         the planned work that this node knows of
     STATE/NUMBER.log    events, and QEMU's messages
-    STATE/NUMBER.KIND   records that must survive a power failure. KIND is arrival, copy or unchanged.
+    STATE/NUMBER.KIND   records that must survive a power failure. KIND: arrival, copy, draft, unchanged.
 
 Only the service's user can access these directories.
 """
@@ -49,6 +53,12 @@ class Process(NamedTuple):
 
     def exists(self) -> bool:
         return bool(self.state())
+
+    def resident(self) -> int:
+        """Return the bytes of memory that the process uses, or 0 if it has ended."""
+        with suppress(OSError):
+            return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        return 0
 
     def is_paused(self) -> bool:
         return self.state() == "T"
@@ -107,14 +117,14 @@ class HostPaths(NamedTuple):
         found = read_record(self.run / name / "process")
         return Process(*found) if found and Process(*found).exists() else None
 
-    def protected(self) -> Iterator[tuple[str, Process, int]]:
-        """Yield (name, process, patience) for each running protected guest.
+    def protected(self) -> Iterator[tuple[str, Process, int, float]]:
+        """Yield (name, process, patience, end of planned work) for each running protected guest.
 
         The patience is the number of seconds without a majority after which the guest is killed.
         """
         for path in self.run.glob("*/patience"):
             if (patience := read_record(path)) and (process := self.process(path.parent.name)):
-                yield path.parent.name, process, patience
+                yield path.parent.name, process, patience, read_record(path.with_name("relaxed")) or 0.0
 
 
 def write_record(path: Path, value: object, *, durable: bool = False) -> None:

@@ -19,11 +19,16 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple, NoReturn
 
+from clusterd.control import sockets
 from clusterd.host import kernel
+from guests.qemu.agent import request_shutdown
 from guests.qemu.call_filter import install_filter
 from guests.qemu.output import relay_output
 from guests.qemu.paths import HostPaths, read_record
+from guests.qemu.tpm import start_tpm
 
+BUTTON_INTERVAL = 5.0
+"""Seconds after which the power button is pressed again. A guest does not notice it while it boots."""
 _MAX_DESCRIPTORS = 253  # SCM_MAX_FD
 _QUIT_TIMEOUT = 20.0
 _MAX_ANSWER = 64 << 10  # bytes, with the events before it
@@ -38,6 +43,7 @@ class Launch(NamedTuple):
     lock:        a locked file that stays open until all output has been written to the log and the console.
     limits:      pairs of a resource (setrlimit(2)) and its limit.
     lifeline:    the read end of a pipe, if any; one of `descriptors`. Closing the write end kills QEMU.
+    tpm:         the arguments of `start_tpm`, if the guest has a TPM. Their descriptors are among `descriptors`.
     """
 
     command: list[str]
@@ -47,6 +53,7 @@ class Launch(NamedTuple):
     lock: int
     limits: list[tuple[int, int]]
     lifeline: int | None = None
+    tpm: tuple[list[str], int, int] | None = None
 
 
 def send_launch(connection: socket.socket, launch: Launch) -> None:
@@ -74,6 +81,8 @@ def become_qemu() -> NoReturn:
     if "limits" in launch:  # during an update, the service may still be of version 0.3.0
         relay_output([2, *filter(None, [launch["console"]])], launch["lock"])
         _restrict(launch["limits"])
+    if launch.get("tpm"):
+        start_tpm(*launch["tpm"])
     os.dup2(2, 1)  # instead of the journal
     os.execve(launch["command"][0], launch["command"], {})
 
@@ -103,22 +112,25 @@ def power_off(paths: HostPaths, name: str) -> None:
     folder = paths.run / name
     with suppress(OSError):  # QEMU has ended
         ended = kernel.open_process(process.pid)
-        if _execute(folder, "query-status").get("running"):
-            _execute(folder, "system_powerdown")
-            select.select([ended], [], [], read_record(folder / "launch")["down"])
-        _execute(folder, "quit")
+        deadline = time.monotonic() + read_record(folder / "launch")["down"]
+        while execute_once(folder, "query-status").get("running") and (left := deadline - time.monotonic()) > 0:
+            execute_once(folder, "system_powerdown")
+            request_shutdown(folder)
+            select.select([ended], [], [], min(left, BUTTON_INTERVAL))
+        execute_once(folder, "quit")
         select.select([ended], [], [], _QUIT_TIMEOUT)
 
 
-def _execute(folder: Path, command: str) -> dict[str, object]:
+def execute_once(folder: Path, command: str) -> dict[str, object]:
     """Run a QMP command on QEMU's `power` monitor socket, and return its result, or {} if there is no valid reply.
 
     Raises OSError if the connection fails.
     """
     deadline, received = time.monotonic() + _QUIT_TIMEOUT, b""
-    with socket.socket(socket.AF_UNIX) as connection, suppress(ValueError, TypeError, RecursionError):
-        connection.settimeout(_QUIT_TIMEOUT)
-        connection.connect(str(folder / "power"))
+    with (
+        sockets.connect(str(folder / "power"), _QUIT_TIMEOUT) as connection,
+        suppress(ValueError, TypeError, RecursionError),
+    ):
         connection.sendall(b'{"execute": "qmp_capabilities"}{"execute": "%s", "id": 1}' % command.encode())
         left = _MAX_ANSWER
         while left and time.monotonic() < deadline and (more := connection.recv(left)):

@@ -6,6 +6,8 @@ import fcntl
 import json
 import os
 import struct
+from contextlib import suppress
+from typing import NamedTuple
 
 from clusterd.client import ConfigRefused, Failed
 from guests.config.devices import Card
@@ -15,6 +17,37 @@ from guests.qemu.volumes import Unavailable
 _SET_INTERFACE = 0x400454CA  # TUNSETIFF
 _FLAGS = 0x0002 | 0x1000 | 0x4000  # IFF_TAP | IFF_NO_PI | IFF_VNET_HDR
 _REQUEST = struct.Struct("16sH22x")  # struct ifreq
+_VHOST = "/dev/vhost-net"
+
+
+class Tap(NamedTuple):
+    """An open tap device.
+
+    mtu:   that of its bridge.
+    vhost: a descriptor of /dev/vhost-net, if the kernel moves the packets instead of QEMU.
+    """
+
+    name: str
+    descriptor: int
+    mtu: int
+    vhost: int | None = None
+
+
+class Port(NamedTuple):
+    """A tap device of the host.
+
+    bridge:   the bridge to which it is connected; "" if there is none.
+    received: the bytes that the guest has sent.
+    """
+
+    bridge: str
+    received: int
+
+
+def read_ports() -> dict[str, Port]:
+    """Return the host's tap devices by name. Raises Failed."""
+    links = json.loads(run_program("ip", "-statistics", "-json", "link", "show", "type", "tun"))
+    return {one["ifname"]: Port(one.get("master", ""), one["stats64"]["rx"]["bytes"]) for one in links if one}
 
 
 def check_bridge(card: Card) -> int:
@@ -36,27 +69,37 @@ def check_bridge(card: Card) -> int:
     return int(link["mtu"])
 
 
-def open_tap(name: str, card: Card) -> int:
-    """Create a tap device on a network card's bridge, and return its file descriptor.
+def open_tap(name: str, card: Card, *, vhost: bool) -> Tap:
+    """Create a tap device on a network card's bridge.
 
-    Closing the descriptor removes the device. This call blocks briefly. Raises Failed or OSError if the device cannot
+    Closing its descriptor removes the device. This call blocks briefly. Raises Failed or OSError if the device cannot
     be set up. See `check_bridge` for the errors caused by an unusable bridge.
 
-    name: the device name. If it contains `%d`, the kernel replaces that with a number.
+    name:  the device name. If it contains `%d`, the kernel replaces that with a number.
+    vhost: True to let the kernel move the packets, if it can.
     """
-    mtu = check_bridge(card)
-    descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC)
+    descriptor, accelerator = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC), None
     try:
         answer = fcntl.ioctl(descriptor, _SET_INTERFACE, _REQUEST.pack(name.encode(), _FLAGS))
         name = _REQUEST.unpack(answer)[0].rstrip(b"\0").decode()
         # A bridge adopts the lowest address of its ports, which would interrupt the host's own connections.
-        address = (b"\xfe" + os.urandom(5)).hex(":")
-        run_program("ip", "link", "set", "dev", name, "address", address, "mtu", mtu, "master", card.bridge)
-        if card.tag:
-            run_program("bridge", "vlan", "del", "dev", name, "vid", "1-4094")
-            run_program("bridge", "vlan", "add", "dev", name, "vid", card.tag, "pvid", "untagged")
-        run_program("ip", "link", "set", "dev", name, "up")
+        run_program("ip", "link", "set", "dev", name, "address", (b"\xfe" + os.urandom(5)).hex(":"))
+        mtu = attach_tap(name, card)
     except BaseException:
         os.close(descriptor)
         raise
-    return descriptor
+    if vhost:
+        with suppress(OSError):
+            accelerator = os.open(_VHOST, os.O_RDWR | os.O_CLOEXEC)
+    return Tap(name, descriptor, mtu, accelerator)
+
+
+def attach_tap(name: str, card: Card) -> int:
+    """Make a tap device a port of its card's bridge, and return the bridge's MTU. Raises as `open_tap` does."""
+    mtu = check_bridge(card)
+    run_program("ip", "link", "set", "dev", name, "down", "mtu", mtu, "master", card.bridge)
+    if card.tag:
+        run_program("bridge", "vlan", "del", "dev", name, "vid", "1-4094")
+        run_program("bridge", "vlan", "add", "dev", name, "vid", card.tag, "pvid", "untagged")
+    run_program("ip", "link", "set", "dev", name, "up")
+    return mtu

@@ -10,12 +10,13 @@ import os
 import shutil
 import struct
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from clusterd.client import ConfigRefused, Conflict, Failed
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
+from clusterd.host import kernel
 from clusterd.host.pinning import name_of
 from guests.config.storage import Storage, Volume
 from guests.qemu import allowed
@@ -38,15 +39,23 @@ class Image(NamedTuple):
     descriptors: a read-only descriptor, followed by a read-write one if the image is writable. QEMU needs both.
     is_device:   True if the volume is a block device.
     direct:      True if the descriptors bypass the host's cache.
+    window:      the number of bytes at its start that QEMU uses; 0 for all.
+    base:        the read-only image of a template, which provides the blocks that a linked clone has not written.
     """
 
     descriptors: tuple[int, ...]
     format: str
     is_device: bool
     direct: bool
+    window: int = 0
+    base: Image | None = None
+
+    @property
+    def all_descriptors(self) -> tuple[int, ...]:
+        return self.descriptors + (self.base.descriptors if self.base else ())
 
     def close(self) -> None:
-        for descriptor in self.descriptors:
+        for descriptor in self.all_descriptors:
             os.close(descriptor)
 
 
@@ -69,7 +78,7 @@ class Volumes:
         The image itself is not created.
         """
         if volume.storage.kind == "dir":
-            return replace(volume.variant(suffix), format="qcow2")
+            return replace(volume.variant(suffix), format="qcow2", window=0)
         return Volume(_STATE, f"{volume.storage.name}.{volume.name}.{suffix}", volume.owner, "qcow2")
 
     def check_allowed(self, storage: Storage) -> str:
@@ -95,6 +104,13 @@ class Volumes:
         elif storage.shared and not self._directory(storage).is_dir():
             raise Unavailable(f"storage {storage.name}: the directory {storage.location} does not exist")
 
+    def check_writable(self, storage: Storage) -> None:
+        """Do the same as `check_storage`, and raise Unavailable if the file system of a directory is read-only."""
+        self.check_storage(storage)
+        with suppress(FileNotFoundError):  # it is created with its first volume
+            if os.statvfs(self.check_allowed(storage)).f_flag & os.ST_RDONLY:
+                raise Unavailable(f"storage {storage.name} is read-only")
+
     def exists(self, volume: Volume) -> bool:
         if volume.storage.kind != "dir":
             return volume.name in self._list_devices(volume.storage)
@@ -113,14 +129,20 @@ class Volumes:
         with self._pin_directory(volume) as path:
             return shutil.disk_usage(path.parent).free
 
-    def create(self, volume: Volume, size: int) -> None:
-        """Create an empty volume of `size` bytes. Raises Conflict if it exists."""
+    def create(self, volume: Volume, size: int, base: Volume | None = None) -> None:
+        """Create a volume of `size` bytes. Raises Conflict if it exists.
+
+        base: a file or a thin volume on the same storage, whose content the new one shares. Without it, that is empty.
+        """
         storage, name = volume.storage, volume.name
         if self.exists(volume):
             raise Conflict(f"the volume {volume} exists already", f"check and remove {self.path(volume)}")
         if storage.kind == "dir":
             with self._pin_directory(volume, create=True) as path:
-                _create_image(path, volume.format, size)
+                backing = ["-u", "-b", f"../{base.name}", "-F", base.format] if base else []
+                _create_image(path, volume.format, size, backing)
+        elif base is not None:
+            run_program("lvm", "lvcreate", "-y", "-n", name, "-s", f"{storage.location}/{base.name}")
         elif storage.kind == "zfspool":
             run_program("zfs", "create", "-s", "-V", size, f"{storage.location}/{name}")
         elif storage.kind == "lvmthin":
@@ -129,6 +151,30 @@ class Volumes:
             )
         else:
             run_program("lvm", "lvcreate", "-y", "-n", name, "-L", f"{size}b", storage.location)
+
+    def grow(self, volume: Volume, size: int) -> int:
+        """Enlarge a raw volume to at least `size` bytes, and return its size. Only QEMU can enlarge a qcow2 image."""
+        storage = volume.storage
+        if volume.format != "raw":
+            return size
+        with self.pin(volume) as pinned, pinned.open("r+b") as file:
+            if file.seek(0, os.SEEK_END) >= size:
+                pass  # an earlier attempt was interrupted
+            elif storage.kind == "dir":
+                file.truncate(size)
+                os.fsync(file.fileno())
+            elif storage.kind == "zfspool":
+                run_program("zfs", "set", f"volsize={size}", f"{storage.location}/{volume.name}")
+            else:
+                run_program("lvm", "lvextend", "-L", f"{size}b", f"{storage.location}/{volume.name}")
+            return file.seek(0, os.SEEK_END)
+
+    def overwrite(self, volume: Volume, content: bytes) -> None:
+        """Write to the start of a raw volume, and wait until that is on disk."""
+        with self.pin(volume) as pinned, pinned.open("r+b") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
 
     def remove(self, volume: Volume) -> None:
         """Remove a volume, if it exists."""
@@ -149,14 +195,16 @@ class Volumes:
             run_program("lvm", "lvremove", "-y", f"{storage.location}/{volume.name}")
 
     def rename(self, volume: Volume, to: Volume) -> None:
-        """Rename a volume within its directory or volume group. Raises Conflict if the new name is taken."""
+        """Rename a volume within its storage. Raises Conflict if the new name is taken."""
         storage = volume.storage
         if self.exists(to):
             raise Conflict(f"the volume {to} exists already", f"check and remove {self.path(to)}")
         if storage.kind == "dir":
-            with self._pin_directory(volume) as path:
-                path.rename(path.with_name(Path(to.name).name))
-                sync_path(path.parent)
+            with self._pin_directory(volume) as path, self._pin_directory(to, create=True) as target:
+                path.rename(target)
+                sync_path(target.parent)
+                if volume.owner != to.owner:
+                    sync_path(path.parent)
         elif storage.kind == "zfspool":
             run_program("zfs", "rename", f"{storage.location}/{volume.name}", f"{storage.location}/{to.name}")
         else:
@@ -179,15 +227,16 @@ class Volumes:
     def pin(self, volume: Volume) -> Iterator[Path]:
         """Open a volume, and yield a path that keeps referring to the opened file even if the volume is replaced.
 
-        Child processes can use the path too. Raises ConfigRefused if the image has a backing file or an external data
-        file. This check is not sufficient for a qcow2 image that other users can modify (see `is_private`): they could
-        add such a reference afterwards.
+        Child processes can use the path too. Raises ConfigRefused if the image has an external data file, or has a
+        backing file without being a linked clone. This check is not sufficient for a qcow2 image that other users can
+        modify (see `is_private`): they could add such a reference afterwards.
         """
         self.activate(volume)
         with self._pin_directory(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:
-            if volume.format == "qcow2" and read_header(pinned).needs_other_file:
+            header = read_header(pinned) if volume.format == "qcow2" else Header()
+            if header.has_data_file or (header.has_backing and not volume.base):
                 text = f"the volume {volume} refers to another file"
-                raise ConfigRefused(text, "merge both with `qemu-img convert`")
+                raise ConfigRefused(text, "if you trust it, merge both with `qemu-img convert`")
             yield pinned
 
     def sync(self, volume: Volume) -> None:
@@ -196,20 +245,26 @@ class Volumes:
             sync_path(pinned)
 
     def open(self, volume: Volume, *, direct: bool, read_only: bool = False) -> Image:
-        """Open a volume for QEMU. See `pin`."""
+        """Open a volume for QEMU. See `pin`.
+
+        The base of a linked clone follows from the volume's name, never from its header. A clone that has been copied
+        to another node is complete, and has no backing file.
+        """
         flags, opened = os.O_CLOEXEC | (os.O_DIRECT if direct else 0), list[int]()
         modes = (os.O_RDONLY,) if read_only else (os.O_RDONLY, os.O_RDWR)
         with self.pin(volume) as pinned:
             try:
                 opened.extend(os.open(pinned, flags | mode) for mode in modes)
-            except OSError as error:
+                is_linked = volume.base and read_header(pinned).has_backing
+                base = self.open(volume.parent, direct=direct, read_only=True) if is_linked else None
+            except (ClientError, OSError) as error:
                 for descriptor in opened:
                     os.close(descriptor)
-                if error.errno == errno.EINVAL and direct:
+                if isinstance(error, OSError) and error.errno == errno.EINVAL and direct:
                     text = f"the file system of {self.path(volume)} does not support cache=none"
                     raise Failed(text, "add cache=writeback to the disk's line") from None
                 raise
-        return Image(tuple(opened), volume.format, volume.storage.kind != "dir", direct)
+        return Image(tuple(opened), volume.format, volume.storage.kind != "dir", direct, volume.window, base)
 
     def identify(self, volume: Volume) -> str:
         """Return an id for a volume, or "" if the volume does not exist.
@@ -234,6 +289,17 @@ class Volumes:
             return False
         with self.pin(volume) as pinned:
             return bool(read_header(pinned).snapshots)
+
+    def is_linked(self, volume: Volume) -> bool:
+        """Return True if a volume needs the volume of a template. See `open`."""
+        if not volume.base:
+            return False
+        with self.pin(volume) as pinned:
+            return read_header(pinned).has_backing
+
+    def pin_folder(self, storage: Storage, name: str, *, create: bool = False) -> AbstractContextManager[Path]:
+        """Open a directory inside a storage. See `pin_folder` in folders.py."""
+        return pin_folder(Path(self.check_allowed(storage), name), create=create)
 
     @contextmanager
     def _pin_directory(self, volume: Volume, *, create: bool = False) -> Iterator[Path]:
@@ -269,26 +335,28 @@ class Volumes:
 
 def _inner_path(volume: Volume) -> Path:
     """Return the path of a volume's file, relative to its storage's directory."""
-    return Path("" if volume.storage is _STATE else "images" if volume.owner else "template", volume.name)
+    if volume.storage is _STATE or volume.name.startswith(("dump/", "import/")):
+        return Path(volume.name)
+    return Path("images" if volume.owner else "template", volume.name)
 
 
 def _device_path(volume: Volume) -> Path:
     return Path("/dev/zvol" if volume.storage.kind == "zfspool" else "/dev", volume.storage.location, volume.name)
 
 
-def _create_image(path: Path, image_format: str, size: int) -> None:
+def _create_image(path: Path, image_format: str, size: int, options: list[str]) -> None:
     """Create an empty image that only this user can read, and flush it to disk.
 
     qemu-img rereads the header of a qcow2 image that it has just created. Anyone who can write to the storage could
     swap in a malicious header before then. A qcow2 image is therefore built in memory, and then copied to `path`.
     """
     with (
-        open(os.memfd_create("image"), "rb") as draft,  # noqa: PTH123
+        open(kernel.create_memory_file("image"), "rb") as draft,  # noqa: PTH123
         open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb") as file,  # noqa: PTH123
     ):
         try:
             target = file if image_format == "raw" else draft
-            run_program("qemu-img", "create", "-q", "-f", image_format, "--", name_of(target.fileno()), size)
+            run_program("qemu-img", "create", "-q", "-f", image_format, *options, "--", name_of(target.fileno()), size)
             shutil.copyfileobj(draft, file)
             file.flush()
         except (Failed, OSError):
@@ -299,13 +367,15 @@ def _create_image(path: Path, image_format: str, size: int) -> None:
 
 
 class Header(NamedTuple):
-    """The relevant fields of a qcow2 header.
+    """The relevant fields of a qcow2 header."""
 
-    needs_other_file: True if the image has a backing file or an external data file.
-    """
-
-    needs_other_file: bool = False
+    has_backing: bool = False
+    has_data_file: bool = False
     snapshots: int = 0
+
+    @property
+    def needs_other_file(self) -> bool:
+        return self.has_backing or self.has_data_file
 
 
 def read_header(path: Path) -> Header:
@@ -317,4 +387,4 @@ def read_header(path: Path) -> Header:
         magic, version, backing, snapshots, features = _QCOW2.unpack(file.read(_QCOW2.size).ljust(_QCOW2.size, b"\0"))
     if magic != b"QFI\xfb":
         return Header()
-    return Header(bool(backing or (version > 2 and features & _EXTERNAL_DATA)), snapshots)
+    return Header(bool(backing), bool(version > 2 and features & _EXTERNAL_DATA), snapshots)

@@ -8,11 +8,12 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import IntEnum
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from clusterd.client import Conflict, Failed
 from guests.cluster.calls import Call
 
+_T = TypeVar("_T")
 _PROGRESS_INTERVAL, _CHECK_INTERVAL = 1.0, 0.2  # seconds
 
 
@@ -63,6 +64,7 @@ class Activity:
     peer:      the other node of a transfer.
     detail:    the latest progress message.
     aborted:   the reason why the operation should be aborted, or "".
+    is_brief:  True if it ends within moments, so that other operations wait for it instead of being refused.
     on_change: called when this node's report needs to be published again.
     """
 
@@ -75,6 +77,7 @@ class Activity:
     peer: str = ""
     detail: str = ""
     aborted: str = ""
+    is_brief: bool = False
     ended: asyncio.Event = field(default_factory=asyncio.Event)
     _next_progress: float = field(default_factory=lambda: time.monotonic() + _PROGRESS_INTERVAL)
 
@@ -94,6 +97,13 @@ class Activity:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_CHECK_INTERVAL):
                     return await call.expect(kind)
+
+    async def run(self, text: str, work: Callable[[], _T]) -> _T:
+        """Run long, blocking work in a thread, and report `text` as the progress meanwhile."""
+        running = asyncio.ensure_future(asyncio.to_thread(work))
+        while not (await asyncio.wait([running], timeout=_PROGRESS_INTERVAL))[0]:
+            await self.progress(text)
+        return running.result()
 
     async def step(self, text: str) -> None:
         """Report a completed step to the caller."""

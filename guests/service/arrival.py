@@ -19,7 +19,7 @@ from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
 from guests.cluster import tree
 from guests.cluster.calls import Call
 from guests.cluster.tree import Change, Guest
-from guests.config.machine import Machine, parse_machine
+from guests.config.machine import LEVEL, Machine, parse_machine
 from guests.config.protection import parse_protection, protection_path
 from guests.config.storage import Storages, Volume
 from guests.config.syntax import require_match
@@ -33,9 +33,10 @@ from guests.service.activity import Activity, Caller
 from guests.service.changed_blocks import start_tracking
 from guests.service.disk_transfer import clean_up, export_disks
 from guests.service.guarding import check_fencing, keep_guard, start_guard
-from guests.service.host import Host, as_client_error
+from guests.service.host import Host, as_client_error, require_memory
 from guests.service.offer import Offer, Processor, processor_vendor
 from guests.service.power import Answer
+from guests.service.snapshot import copy_volumes
 
 KIND = "arrival"
 
@@ -67,7 +68,7 @@ class Arrival(NamedTuple):
 
 async def check_arrival(host: Host, _: Caller, offer: Offer, processor: Processor | None) -> Answer:
     """Check that a guest can migrate to this node, and return the address at which it would be received."""
-    return {"address": (await _check(host, offer, processor)).address}
+    return {"address": (await _check(host, offer, processor)).address, "level": LEVEL}
 
 
 async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor | None, generation: str) -> Answer:
@@ -124,14 +125,18 @@ def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
 async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Checked:
     guest, me = offer.guest, await tree.require_node(host.cluster)
     await tree.catch_up(host.cluster)
+    await tree.require_target(host.cluster, me["name"])
+    await tree.require_allowed(host.cluster, guest.vmid, me)
     storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
     protection = parse_protection((await tree.read_file(host.cluster, protection_path(guest.vmid))).text)
     try:
         if processor is not None:
-            machine = replace(machine, chipset=require_match(r"[\w.-]+", processor.chipset))
+            chipset = require_match(r"[\w.-]+", processor.chipset)
+            machine = replace(machine, chipset=chipset, level=min(processor.level, LEVEL))
             if machine.kvm and processor.vendor != processor_vendor():
                 text = f"its processors are from {processor_vendor()}, those of {guest.node} from {processor.vendor}"
                 raise ConfigRefused(text, "shut the guest down, and then move it")
+            require_memory(machine)
         await asyncio.to_thread(check_machine, host, machine, storages)
         local = storages.incoming_volumes(guest.vmid, machine.disks)
         if local.keys() != offer.sizes.keys():
@@ -173,6 +178,7 @@ class _Reception:
         instance = self._instance if checked.online else None
         if not await commit(host, self._activity, guest, instance):
             await abandon(host, self._vmid, instance, record)
+            await tree.require_target(host.cluster, (await tree.require_node(host.cluster))["name"])
             raise Failed(f"{guest.node} has taken the guest back, or its file was changed meanwhile")
         if instance is not None:
             await instance.resume(announce=True)  # after an error, the record remains, and the supervisor tries again
@@ -186,6 +192,7 @@ class _Reception:
         offer, checked = self._offer, self._checked
         ports = {}
         with ExitStack() as opened:
+            base = await self._create_volumes()
             if instance := await self._launch():
                 await channels.install_key(instance, offer.key, "server")
                 if checked.local:
@@ -193,7 +200,9 @@ class _Reception:
             if checked.online:
                 listener = opened.enter_context(channels.listen(checked.address, offer.address, offer.ports))
                 ports["memory"] = listener.getsockname()[1]
-            await self._source.send("ready", address=checked.address, warnings=warnings, **ports)
+            await self._source.send(
+                "ready", address=checked.address, warnings=warnings, level=LEVEL, base=base, **ports
+            )
             if instance is None or not checked.online:
                 await self._activity.wait_for(self._source, "complete")
                 return
@@ -203,10 +212,25 @@ class _Reception:
         await instance.execute("migrate-incoming", {"uri": "fd:memory"})
         await self._wait_for_memory(instance)
 
+    async def _create_volumes(self) -> str:
+        """Create the guest's local volumes. If they are filled from this node's copy, return that copy's version.
+
+        The copy itself stays as it is, because it is needed if the source fails during the migration.
+        """
+        host, local, sizes = self._host, self._checked.local, self._offer.sizes
+        for key, volume in local.items():
+            await asyncio.to_thread(host.volumes.create, volume, sizes[key])
+        copy, wanted = host.copies.get(self._vmid), {str(volume): sizes[key] for key, volume in local.items()}
+        if copy is None or copy.step or copy.generation not in self._offer.known or copy.sizes != wanted:
+            return ""
+        sources = {key: volume.variant("copy") for key, volume in local.items()}
+        if not all([await asyncio.to_thread(host.copies.can_merge, volume) for volume in local.values()]):
+            return ""
+        await copy_volumes(host, self._activity, sources, local, None)
+        return copy.generation
+
     async def _launch(self) -> Instance | None:
         host, checked = self._host, self._checked
-        for key, volume in checked.local.items():
-            await asyncio.to_thread(host.volumes.create, volume, self._offer.sizes[key])
         if checked.online:
             if checked.patience:
                 await start_guard(host)
@@ -269,13 +293,15 @@ async def commit(host: Host, activity: Activity, guest: Guest, instance: Instanc
     """Move a guest's configuration file to this node. Return True if this node owns the guest afterwards.
 
     instance: the QEMU process that has received the guest's memory. If it exits before the file is moved, the
-              migration is rolled back.
+              migration is rolled back. So it is if this node's maintenance begins.
     """
 
     async def plan() -> Change:
-        if instance is not None and not instance.process.exists():
+        me = await tree.require_node(host.cluster)
+        is_closed = me["name"] in await tree.read_closed(host.cluster)
+        if is_closed or (instance is not None and not instance.process.exists()):
             return tree.touch(guest)
-        return await tree.plan_move(host.cluster, guest, await tree.require_node(host.cluster))
+        return await tree.plan_move(host.cluster, guest, me)
 
     return await tree.decide(host.cluster, guest, plan, activity.on_doubt)
 

@@ -10,14 +10,24 @@ Source: QEMU's docs/interop/bitmaps.rst.
 from __future__ import annotations
 
 import secrets
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from typing import Any
 
+from clusterd.client import Failed
+from guests.config.devices import DISK_KEY
 from guests.qemu.instance import Instance
 from guests.service.disk_transfer import read_nodes
 
 _PREFIX = "copy-"
-_BLOCK = 64 << 10  # bytes; the cluster size of the images that carry the changes
+BLOCK = 64 << 10  # bytes; the cluster size of the images that carry the changes
+
+
+def tracked_keys(keys: Iterable[str]) -> list[str]:
+    """Return the keys of the disks that get bitmaps.
+
+    The EFI variables and the TPM's state are small, and always copied whole. The latter is not written through QEMU.
+    """
+    return list(filter(DISK_KEY.fullmatch, keys))
 
 
 def new_generation() -> str:
@@ -31,9 +41,9 @@ def bitmap_name(node: int, generation: str) -> str:
 async def plan_tracking(instance: Instance, keys: Collection[str], node: int, generation: str) -> list[dict[str, Any]]:
     """Return the QMP `transaction` actions that add a dirty bitmap to each disk in `keys`."""
     nodes, actions = await read_nodes(instance), []
-    for key in keys:
+    for key in tracked_keys(keys):
         stores = nodes[key]["image"].get("format-specific", {}).get("data", {}).get("compat") == "1.1"
-        bitmap = {"node": key, "name": bitmap_name(node, generation), "granularity": _BLOCK}
+        bitmap = {"node": key, "name": bitmap_name(node, generation), "granularity": BLOCK}
         actions.append(
             {"type": "block-dirty-bitmap-add", "data": {**bitmap, "persistent": stores and not nodes[key]["ro"]}}
         )
@@ -52,11 +62,23 @@ async def read_changes(instance: Instance, keys: Collection[str], node: int) -> 
     """
     nodes, prefix = await read_nodes(instance), bitmap_name(node, "")
     found: dict[str, dict[str, int]] = {}
+    keys = tracked_keys(keys)
     for key in keys:
         for bitmap in nodes[key].get("dirty-bitmaps", ()):
             if bitmap.get("name", "").startswith(prefix) and bitmap["recording"] and not bitmap.get("inconsistent"):
                 found.setdefault(bitmap["name"].removeprefix(prefix), {})[key] = bitmap["count"]
     return {generation: counts for generation, counts in found.items() if len(counts) == len(keys)}
+
+
+async def read_counts(instance: Instance, keys: Iterable[str], name: str) -> dict[str, int]:
+    """Return the bytes that the bitmap `name` marks on each disk. Raises Failed if one has no such bitmap."""
+    nodes, counts = await read_nodes(instance), {}
+    for key in keys:
+        found = [one["count"] for one in nodes[key].get("dirty-bitmaps", ()) if one.get("name") == name]
+        if not found:
+            raise Failed("QEMU has lost its list of changed blocks")
+        counts[key] = found[0]
+    return counts
 
 
 async def stop_tracking(instance: Instance, node: int, keep: str = "") -> None:

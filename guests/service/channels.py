@@ -38,6 +38,15 @@ CONNECTION_TIMEOUT = 5.0
 KEY_BYTES = 32
 TLS = "tls"
 """The id of QEMU's object with the key."""
+_GROUP = """-----BEGIN DH PARAMETERS-----
+MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz
++8yTnc4kmz75fS/jY2MMddj2gbICrsRhetPfHtXV/WVhJDP1H18GbtCFY2VVPe0a
+87VXE15/V8k1mE8McODmi3fipona8+/och3xWKE2rec1MKzKT0g6eXq8CrGCsyT7
+YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
+7MA0BM0oNC9hkXL+nOmFg/+OTxIy7vKBg8P+OxtMb61zO7X8vC7CIAXFjvGDfRaD
+ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
+-----END DH PARAMETERS-----
+"""  # ffdhe2048 of RFC 7919; without it, QEMU searches seconds for a prime before each transfer
 _MAX_WAITING = 64  # connections that have not sent their token yet
 
 
@@ -68,7 +77,12 @@ async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
     instance.key_file.write_text(f"guest:{key.hex()}\n")
     instance.key_file.chmod(0o644)
     options = {"qom-type": "tls-creds-psk", "id": TLS, "dir": instance.key_folder_inside, "endpoint": endpoint}
-    await instance.execute("object-add", options | ({"username": "guest"} if endpoint == "client" else {}))
+    (group := instance.key_file.with_name("dh-params.pem")).write_text(_GROUP)
+    group.chmod(0o644)
+    try:
+        await instance.execute("object-add", options | ({"username": "guest"} if endpoint == "client" else {}))
+    finally:
+        group.unlink(missing_ok=True)
 
 
 def listen(address: str, source: str, source_ports: Collection[int]) -> socket.socket:

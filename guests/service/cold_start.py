@@ -38,7 +38,7 @@ async def start_after_boot(host: Host) -> None:
     guests = await _wait_for_quorum(host)
     for vmid in read_boot_list(host.paths) or []:
         if await _attempt(host, vmid, last=False):
-            await asyncio.sleep(startup_of(guests[vmid]).up if vmid in guests else 0)
+            await asyncio.sleep(startup_of(guests[vmid].text).up if vmid in guests else 0)
         else:
             host.spawn(_retry(host, vmid))
 

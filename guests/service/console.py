@@ -23,13 +23,14 @@ from guests.service.host import Host
 from guests.service.power import Answer
 
 _TICK, _PIECE = 0.02, 4096  # seconds and bytes; they limit a guest's share of the ring
-_MAX_INPUT = 64 << 10
+_MAX_INPUT, _KEYS = 64 << 10, 64  # bytes
 
 
 async def console(host: Host, caller: Caller, vmid: int, backlog: int) -> Answer:
     """Relay the console's output and the caller's input, until the guest stops or the caller disconnects.
 
-    backlog: the number of bytes of earlier output to send first.
+    backlog: the number of bytes of earlier output to send first. The message `attached` has their position in the
+             file, so that a caller that returns can skip what it has shown.
     """
     call, instance = caller.call, host.running(vmid)
     assert call is not None
@@ -38,16 +39,17 @@ async def console(host: Host, caller: Caller, vmid: int, backlog: int) -> Answer
     serials = parse_machine(vmid, instance.text).serials
     if not serials:
         raise Conflict(f"guest {vmid} has no serial port", "add `serial0: socket` to its file, and restart it")
-    await call.send("attached")
     port = instance.folder / f"serial{serials[0]}"
     with host.paths.console(vmid).open("rb", buffering=0) as output:
-        output.seek(max(0, _size(output) - max(0, backlog)))
+        end = _size(output)
+        start = output.seek(max(0, end - max(0, backlog)))
+        await call.send("attached", since=instance.since, start=start, end=end)
         await _relay(call, instance, output, port)
     return {}
 
 
 async def _relay(call: Call, instance: Instance, output: BinaryIO, port: Path) -> None:
-    typed, connection = b"", None
+    typed, typing = b"", None
     try:
         while not call.cancelled and not call.lost:
             if has_ended := instance.ended.is_set():
@@ -58,18 +60,30 @@ async def _relay(call: Call, instance: Instance, output: BinaryIO, port: Path) -
                 await call.send("output", data=data)
             elif has_ended:
                 return
-            while not call.lost and (message := call.poll()):
-                keys = message.fields.get("data")
-                typed = (typed + keys)[:_MAX_INPUT] if isinstance(keys, bytes) else typed
-            with suppress(OSError):  # QEMU is busy, or has ended
-                connection = connection or (sockets.connect(str(port), 0) if typed else None)
-                if connection is not None:
-                    typed = typed[connection.send(typed, socket.MSG_NOSIGNAL) :]
-                    connection.recv(1 << 20)  # the same output as in the file
+            while not call.lost and len(typed) < _MAX_INPUT and (message := call.poll()):
+                typed += keys if isinstance(keys := message.fields.get("data"), bytes) else b""
+            if typed and (typing is None or typing.done()):
+                typing, typed = asyncio.create_task(_type(port, typed)), b""
             await asyncio.sleep(_TICK)
     finally:
-        if connection is not None:
-            connection.close()
+        if typing is not None:
+            typing.cancel()
+
+
+async def _type(port: Path, keys: bytes) -> None:
+    """Pass keys to a guest, a few in each connection. QEMU closes one as soon as the guest has its keys.
+
+    While a client is connected, QEMU also sends it the output. If that socket is full, QEMU retries, and writes the
+    same character to the file again. It holds fewer than 300 characters, so no client may stay connected.
+    """
+    loop = asyncio.get_running_loop()
+    with suppress(OSError):  # QEMU has ended
+        for start in range(0, len(keys), _KEYS):
+            with sockets.connect(str(port), 0) as connection:
+                await loop.sock_sendall(connection, keys[start : start + _KEYS])
+                connection.shutdown(socket.SHUT_WR)
+                while await loop.sock_recv(connection, _PIECE):
+                    await asyncio.sleep(0)
 
 
 async def read_log(host: Host, _: Caller, vmid: int, lines: int) -> Answer:

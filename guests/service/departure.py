@@ -18,32 +18,35 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress
 from dataclasses import asdict, dataclass
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, UsageError
-from clusterd.paths import DATACENTER, REPLICATION_JOBS
+from clusterd.paths import DATACENTER, REPLICATION_JOBS, backup_plan_path
 from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.calls import Call, ContactLost
 from guests.cluster.majority import require_majority
 from guests.cluster.tree import Guest
 from guests.config import jobs
-from guests.config.guest_file import snapshot_names
+from guests.config.guest_file import is_set, snapshot_names
 from guests.config.machine import Machine, parse_machine
 from guests.config.options import Route, parse_network, read_route
 from guests.config.storage import Storages, Volume
+from guests.qemu import quiescing
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import remove_record
-from guests.service import boot_list, channels, memory_transfer
+from guests.service import boot_list, channels, deltas, memory_transfer
 from guests.service.activity import Activity, Caller
-from guests.service.changed_blocks import new_generation
+from guests.service.changed_blocks import bitmap_name, new_generation, read_changes, tracked_keys
 from guests.service.channels import CONNECTION_TIMEOUT, KEY_BYTES
+from guests.service.clones import require_no_clones
 from guests.service.copies import Copy
 from guests.service.disk_transfer import Sender, clean_up, read_sizes
 from guests.service.host import Host, as_client_error
 from guests.service.offer import Offer, Processor, processor_vendor
 from guests.service.power import Answer
+from guests.service.unchanged import track_unchanged
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
@@ -96,6 +99,7 @@ async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Migr
         offer = Offer(plan.guest, plan.route, plan.address, dict.fromkeys(plan.local, 0), b"", plan.identities)
         processor = await _read_processor(host.running(vmid))
         answer = await host.exchange.ask(plan.target, "check-arrival", offer=asdict(offer), processor=processor)
+        _require_level(plan, host.running(vmid), answer)
         return _describe(plan, processor is not None, answer["address"], None)
     async with host.occupy(vmid, f"it is moving to {node}", caller, state="moving", peer=node) as activity:
         plan = await _plan(host, vmid, node, wishes)
@@ -112,13 +116,20 @@ async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _
     if target["local"]:
         raise Conflict(f"guest {vmid} is already on {node}")
     require_majority(await host.cluster.status(), "a migration")
+    await tree.require_target(host.cluster, node)  # a target of version 0.3.0 does not check this
+    await tree.require_allowed(host.cluster, vmid, target)
     if instance is not None and not wishes.online:
         raise UsageError(f"guest {vmid} is running", "add --online, or shut it down first")
     if instance is not None and (instance.process.is_paused() or await instance.read_status() != "running"):
         raise Conflict(f"guest {vmid} is paused", "start or stop it first")
+    if instance is not None and not wishes.dry_run and not await asyncio.to_thread(quiescing.release, instance.folder):
+        raise Conflict(f"guest {vmid} may still be frozen for a copy", "run `clusterctl status`")
+    if instance is not None and instance.has_lost_tpm():  # QEMU would hang, with the guest paused
+        raise Conflict(f"guest {vmid} has lost its TPM", f"first run `clusterctl guest shutdown {vmid}`")
     storages, files = await host.read_storages(), await tree.read_files(host.cluster, [DATACENTER, REPLICATION_JOBS])
     machine, local = await read_local_disks(host, guest, storages)
     await _check_nothing_is_left_behind(host, guest, storages, local)
+    await require_no_clones(host, guest, "moved", only_local=True)
     route = read_route(files[DATACENTER].text)
     try:
         route = Route(
@@ -131,6 +142,8 @@ async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _
     turns = local and any(
         (job.vmid, job.target) == (vmid, node) for job in jobs.read_jobs(files[REPLICATION_JOBS].text)
     )
+    for volume in local.values() if turns else ():  # a copy must not depend on a template
+        turns = turns and not await asyncio.to_thread(host.volumes.is_linked, volume)
     address = await channels.own_address(host, me, route.network)
     guest = guest._replace(text=instance.text) if instance else guest
     identities = {key: await asyncio.to_thread(host.volumes.identify, volume) for key, volume in local.items()}
@@ -142,13 +155,19 @@ async def read_local_disks(host: Host, guest: Guest, storages: Storages) -> tupl
     machine = parse_machine(guest.vmid, guest.text)
     local = storages.local_volumes(machine.disks)
     if (instance := host.running(guest.vmid)) is not None:
+        listed = {disk.key: disk.volume.partition(":") for disk in machine.disks}
         machine = parse_machine(guest.vmid, instance.text)
+        for disk in machine.disks:  # after `storage rename`, the old name may mean another storage
+            storage, _, name = listed.get(disk.key, ("", "", ""))
+            if name == disk.volume.partition(":")[2] and storage != disk.volume.partition(":")[0]:
+                raise Conflict(f"the guest's storage for {disk.key} has changed since its start", "restart the guest")
         if storages.local_volumes(machine.disks) != local:
             raise Conflict(f"the local disks in {guest.vmid}.conf have changed since its start", "restart the guest")
     for disk in (disk for disk in machine.disks if disk.key in local):
         if local[disk.key].owner != guest.vmid or disk.read_only:
             text = f"{disk.key}: the local volume {local[disk.key]} is read-only or belongs to another guest"
-            raise ConfigRefused(text, "move it to a shared storage")
+            eject = f"run `clusterctl guest eject {guest.vmid} {disk.key}`, or " if disk.cdrom else ""
+            raise ConfigRefused(text, f"{eject}move it to a shared storage")
     return machine, local
 
 
@@ -158,7 +177,8 @@ async def _check_nothing_is_left_behind(
     """Raise ConfigRefused if a migration would lose data or leave it behind."""
     for key, name in guest.keys.items():
         if key.startswith("unused") and not storages.find(name.partition(":")[0]).shared:
-            raise ConfigRefused(f"{key}: the local volume {name} would stay behind", "attach it, or remove that line")
+            hint = f"attach it, or destroy it with `clusterctl guest set {guest.vmid} --delete {key}`"
+            raise ConfigRefused(f"{key}: the local volume {name} would stay behind", hint)
     for key, volume in local.items():
         if await asyncio.to_thread(host.volumes.has_snapshots, volume) or snapshot_names(guest.text):
             raise ConfigRefused(f"{key}: the snapshots of the local volume {volume} would be lost", "remove them first")
@@ -179,11 +199,21 @@ async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) 
         await instance.quit()
 
 
-async def _read_processor(instance: Instance | None) -> dict[str, str] | None:
+async def _read_processor(instance: Instance | None) -> dict[str, object] | None:
     if instance is None:
         return None
     chipset = await instance.execute("qom-get", {"path": "/machine", "property": "type"})
-    return asdict(Processor(chipset.removesuffix("-machine"), processor_vendor()))
+    return asdict(Processor(chipset.removesuffix("-machine"), processor_vendor(), instance.level))
+
+
+def _require_level(plan: _Plan, instance: Instance | None, answer: Mapping[str, Any]) -> None:
+    """Raise Conflict if the target would build other hardware for a running guest, or would not guard a template."""
+    node, level = plan.target["name"], answer.get("level", 1)
+    if level == 1 and is_set(plan.guest.keys, "template"):
+        raise Conflict(f"{node} has an older version of clusterd, which ignores linked clones", f"update {node} first")
+    if instance is not None and level < instance.level:
+        hint = f"update {node} first, or shut the guest down"
+        raise Conflict(f"{node} has an older version of clusterd, which lacks the guest's hardware", hint)
 
 
 def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> Answer:
@@ -237,7 +267,14 @@ class _Departure:
         """
         plan, ports = self._plan, channels.ports_of(reserved)
         self._sizes = await read_sizes(instance, plan.local) if instance else {}
-        offer = asdict(Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities, ports))
+        known: list[str] = []
+        if instance is not None and plan.local:
+            if self._guest is None:
+                await track_unchanged(self._host, instance, plan.guest.vmid, plan.local, plan.target["id"])
+            known = list(await read_changes(instance, plan.local, plan.target["id"]))
+        offer = asdict(
+            Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities, ports, known)
+        )
         processor, call = await _read_processor(self._guest), self._host.exchange.call
         async with call(plan.target, "arrive", offer=offer, processor=processor, generation=plan.generation) as target:
             ready = await self._wait_until_ready(target)
@@ -247,35 +284,52 @@ class _Departure:
                 return
             sender = Sender(instance, self._activity, target, reserved, plan.route.limit)
             try:
-                await self._copy(sender, ready)
+                await self._copy(sender, target, ready)
                 await self._wait_for_confirmation(target)
             finally:
                 sender.disconnect()
 
-    async def _wait_until_ready(self, target: Call) -> dict[str, int]:
-        ready = await self._activity.wait_for(target, "ready")
-        self._address = ready["address"]
+    async def _wait_until_ready(self, target: Call) -> dict[str, Any]:
+        ready = None
+        while ready is None:
+            await self._activity.progress(f"{self._plan.target['name']} is preparing the disks")
+            with suppress(TimeoutError):
+                ready = await asyncio.wait_for(self._activity.wait_for(target, "ready"), 1.0)
+        _require_level(self._plan, self._guest, ready)
+        self._address, vmid = ready["address"], self._plan.guest.vmid
+        if ready.get("level", 1) == 1 and (await tree.read_file(self._host.cluster, backup_plan_path(vmid))).text:
+            ready["warnings"].append(f"until it is updated, it makes no scheduled backups of guest {vmid}")
         for warning in ready["warnings"]:
             await self._activity.warn(f"{self._plan.target['name']}: {warning}")
         return ready
 
-    async def _copy(self, sender: Sender, ports: dict[str, int]) -> None:
+    async def _copy(self, sender: Sender, target: Call, ready: dict[str, Any]) -> None:
         plan, activity = self._plan, self._activity
         await activity.step(f"{plan.target['name']} is ready to receive at {self._address}")
         await channels.install_key(sender.instance, self._key, "client")
         if self._guest is not None:
-            await sender.pass_connection("memory", self._address, ports["memory"], self._key)
+            await sender.pass_connection("memory", self._address, ready["memory"], self._key)
+        rest = bitmap_name(plan.target["id"], ready["base"]) if ready.get("base") else ""
         if plan.local:
-            await sender.attach(plan.local, self._address, ports["disks"])
-            size = await sender.mirror({key: key for key in plan.local})
-            await activity.step(f"copied {', '.join(plan.local)}: {format_size(size)}, encrypted")
+            await sender.attach(plan.local, self._address, ready["disks"])
+            if not rest:
+                await sender.mirror({key: key for key in plan.local})
+            elif self._guest is not None:
+                rest = await deltas.mirror_changes(self._host, sender, plan.local, rest)
+            else:
+                await deltas.send_rest(sender, plan.local, rest)
+                await sender.mirror({key: key for key in plan.local.keys() - tracked_keys(plan.local)})
+            what = f"{'the changed blocks of ' if rest else ''}{', '.join(plan.local)}"
+            await activity.step(f"copied {what}: {format_size(sender.count_sent())}, encrypted")
         if self._guest is None:
             await sender.finish_mirrors()
-            await self._release_disks(sender.target)
+            await self._release_disks(target)
             return
         await memory_transfer.configure(self._guest, "pause-before-switchover", secure=plan.route.secure)
         await memory_transfer.send_until_paused(sender, self._max_pause, plan.route.limit)
-        await sender.finish_mirrors(CONNECTION_TIMEOUT + self._max_pause)
+        await sender.finish_mirrors(timeout := CONNECTION_TIMEOUT + self._max_pause)
+        if rest:
+            await asyncio.wait_for(deltas.send_rest(sender, plan.local, rest), timeout)
         await self._release_memory(self._guest)
 
     async def _release_disks(self, target: Call) -> None:

@@ -9,12 +9,14 @@ from __future__ import annotations
 import asyncio
 import select
 import socket
+import sys
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any, NoReturn
 
 from clusterd.client import Failed
+from clusterd.control import sockets
 from clusterd.text import format_size
 from guests.cluster.calls import Call
 from guests.qemu.instance import Instance
@@ -23,6 +25,7 @@ from guests.service import channels
 from guests.service.activity import Activity
 from guests.service.channels import CONNECTION_TIMEOUT, TLS
 from guests.service.offer import Offer
+from guests.service.pacing import Pacer, restore_speed
 
 TEMPORARY = "tmp-"
 """The prefix of the block nodes that exist only during a transfer."""
@@ -59,18 +62,22 @@ async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int
 async def export_disks(instance: Instance, keys: Collection[str], address: str, offer: Offer) -> int:
     """Export these disks over NBD for writing by the source's QEMU. Return the TCP port."""
     with channels.listen(address, offer.address, offer.ports) as listener:
-        await instance.execute("getfd", {"fdname": "nbd"}, descriptor=listener.fileno())
-        port: int = listener.getsockname()[1]
-    await instance.execute("nbd-server-start", {"addr": {"type": "fd", "data": {"str": "nbd"}}, "tls-creds": TLS})
+        await start_exports(instance, keys, listener, encrypted=True)
+        return int(listener.getsockname()[1])
+
+
+async def start_exports(instance: Instance, keys: Collection[str], listener: socket.socket, *, encrypted: bool) -> None:
+    await instance.execute("getfd", {"fdname": "nbd"}, descriptor=listener.fileno())
+    server = {"addr": {"type": "fd", "data": {"str": "nbd"}}, **({"tls-creds": TLS} if encrypted else {})}
+    await instance.execute("nbd-server-start", server)
     for key in keys:
         await instance.execute(
             "block-export-add", {"type": "nbd", "id": f"e-{key}", "node-name": key, "writable": True}
         )
-    return port
 
 
 async def clean_up(instance: Instance) -> None:
-    """Remove everything that a transfer has added to QEMU: block jobs, block nodes, file descriptors and the TLS key.
+    """Remove everything that a transfer has added to QEMU: block jobs, nodes, bitmaps, descriptors and the TLS key.
 
     Raises QemuGone if QEMU has exited or hangs.
     """
@@ -82,8 +89,12 @@ async def clean_up(instance: Instance) -> None:
         for job in jobs:
             await instance.attempt("job-dismiss" if job["status"] == "concluded" else "job-cancel", {"id": job["id"]})
         await instance.wait_change(0.01)
+    await restore_speed(instance)
     await instance.attempt("nbd-server-stop")
-    for name in await read_nodes(instance):
+    for name, node in (await read_nodes(instance)).items():
+        for bitmap in (one.get("name", "") for one in node.get("dirty-bitmaps", ())):
+            if bitmap.startswith(TEMPORARY):
+                await instance.attempt("block-dirty-bitmap-remove", {"node": name, "name": bitmap})
         if name.startswith(TEMPORARY):
             await instance.attempt("blockdev-del", {"node-name": name})
     for fdset in await instance.execute("query-fdsets"):
@@ -95,33 +106,45 @@ async def clean_up(instance: Instance) -> None:
 
 
 class Sender:
-    """The sending side of a transfer to another node.
+    """The sending side of a transfer.
 
-    target:   the call to the target node's service.
+    target:   the call to the target node's service; None for a copy on this node.
     reserved: the bound sockets whose ports were announced to the target.
     limit:    KiB per second for all disks together, or 0 for no limit.
     """
 
     def __init__(
-        self, instance: Instance, activity: Activity, target: Call, reserved: list[socket.socket], limit: int
+        self,
+        instance: Instance,
+        activity: Activity,
+        target: Call | None = None,
+        reserved: Collection[socket.socket] = (),
+        limit: int = 0,
     ) -> None:
-        self.instance, self.activity, self.target = instance, activity, target
+        self.instance, self.activity, self._target = instance, activity, target
+        self._where = activity.peer if target else "the storage"
         self._reserved = list(reserved)
         self._limit = limit
         self._connections: list[socket.socket] = []
+        self._failure: Failed | None = None
+
+    def fail(self, failure: Failed) -> None:
+        """End the transfer from another task, even if QEMU is waiting for the target."""
+        self._failure = failure
+        self.disconnect()
 
     def check(self) -> None:
         """Raise ClientError if the transfer should end: the target has failed, or the operation was aborted."""
         self.activity.check()
-        if self.target.finished or self.target.lost:
-            while self.target.poll():  # raises the target's error
+        if self._target and (self._target.finished or self._target.lost):
+            while self._target.poll():  # raises the target's error
                 pass
-            raise Failed(f"{self.target.name} has ended the transfer")
+            raise Failed(f"{self._target.name} has ended the transfer")
         failures = select.poll()  # QEMU would notice only at its next write
         for connection in self._connections:
             failures.register(connection, 0)
         if failures.poll(0):
-            raise Failed(f"the connection to {self.activity.peer} has failed")
+            raise Failed(f"the connection to {self._where} has failed")
 
     async def pass_connection(self, name: str, address: str, port: int, key: bytes | None = None) -> None:
         """Connect to the target node, and pass the socket to QEMU as the descriptor `name`."""
@@ -133,33 +156,48 @@ class Sender:
         """Connect QEMU to the target node's NBD export of each disk in `keys`."""
         for key in keys:
             await self.pass_connection("nbd", address, port)
-            options = {
-                "driver": "nbd",
-                "node-name": _remote_node(key),
-                "export": key,
-                "tls-creds": TLS,
-                "discard": "unmap",
-            }
-            # The guest is paused during the handshake, so a target that hangs must not delay it.
-            timer = asyncio.get_running_loop().call_later(CONNECTION_TIMEOUT, self.disconnect)
-            try:
-                await self.instance.execute("blockdev-add", {**options, "server": {"type": "fd", "str": "nbd"}})
-            except QemuRefused as error:
-                raise Failed(f"cannot open {key} on {self.activity.peer}: {error.message}") from None
-            finally:
-                timer.cancel()
+            await self._open_export(key, {"tls-creds": TLS})
 
-    async def mirror(self, sources: Mapping[str, str], sync: str = "full") -> int:
-        """Mirror the disks to the target's NBD exports, and wait until they are in sync. Return the bytes copied.
+    async def attach_local(self, keys: Collection[str], path: str) -> None:
+        """Do the same for the exports at a Unix socket."""
+        for key in keys:
+            self._connections.append(connection := sockets.connect(path, 0))
+            await self.instance.execute("getfd", {"fdname": "nbd"}, descriptor=connection.fileno())
+            await self._open_export(key, {})
+
+    async def _open_export(self, key: str, security: dict[str, str]) -> None:
+        options = {"driver": "nbd", "node-name": remote_node(key), "export": key, "discard": "unmap", **security}
+        # The guest is paused during the handshake, so a target that hangs must not delay it.
+        timer = asyncio.get_running_loop().call_later(CONNECTION_TIMEOUT, self.disconnect)
+        try:
+            await self.instance.execute("blockdev-add", {**options, "server": {"type": "fd", "str": "nbd"}})
+        except QemuRefused as error:
+            raise self._failure or Failed(f"cannot open {key} on {self._where}: {error.message}") from None
+        finally:
+            timer.cancel()
+
+    def count_sent(self) -> int:
+        """Return the bytes that the target node has received so far. Empty parts of a disk take almost none."""
+        total = 0
+        for connection in self._connections:
+            with suppress(OSError):
+                total += int.from_bytes(
+                    connection.getsockopt(socket.SOL_TCP, socket.TCP_INFO, 128)[120:], sys.byteorder
+                )
+        return total
+
+    async def mirror(self, sources: Mapping[str, str], sync: str = "full", pacer: Pacer | None = None) -> None:
+        """Mirror the disks to the target's NBD exports, and wait until they are in sync.
 
         sources: disk key (which also names the export) -> the block node to copy.
         sync:    QEMU's sync mode. `top` copies only the block node's own data, excluding its backing node.
+        pacer:   slows the guest down if the mirrors do not catch up with it.
         """
         speed = (self._limit << 10) // max(1, len(sources))
         for key, node in sources.items():
-            job = {"job-id": key, "device": node, "target": _remote_node(key), "auto-dismiss": False}
+            job = {"job-id": key, "device": node, "target": remote_node(key), "auto-dismiss": False}
             await self.instance.execute("blockdev-mirror", {**job, "sync": sync, "speed": speed})
-        return await self.wait_for_jobs("ready")
+        await self.wait_for_jobs("ready", pacer)
 
     async def finish_mirrors(self, timeout: float | None = None) -> None:
         """Copy the remaining blocks, wait until the target has written them, and end the mirror jobs.
@@ -172,18 +210,20 @@ class Sender:
         try:
             await asyncio.wait_for(self.wait_for_jobs("concluded"), timeout)
         except TimeoutError:
-            raise Failed(f"{self.activity.peer} has not written the last blocks within {timeout:g} s") from None
+            raise Failed(f"{self._where} has not written the last blocks within {timeout:g} s") from None
 
     async def read_jobs(self) -> list[dict[str, Any]]:
         """Return QEMU's jobs. Raises Failed if one of them has failed."""
         jobs: list[dict[str, Any]] = await self.instance.execute("query-jobs")
+        if self._failure:
+            raise self._failure
         for job in jobs:
             if "error" in job:
-                raise Failed(f"copying {job['id']} to {self.activity.peer} failed: {job['error']}")
+                raise Failed(f"copying {job['id']} to {self._where} failed: {job['error']}")
         return jobs
 
-    async def wait_for_jobs(self, status: str) -> int:
-        """Wait until all block jobs have reached `status`, and return their combined size in bytes.
+    async def wait_for_jobs(self, status: str, pacer: Pacer | None = None) -> None:
+        """Wait until all block jobs have reached `status`.
 
         If `status` is `concluded`, also dismiss the jobs.
         """
@@ -193,19 +233,18 @@ class Sender:
             jobs = await self.read_jobs()
             self.check()
             done, total = (sum(int(job[f"{name}-progress"]) for job in jobs) for name in ("current", "total"))
-            if all(job["status"] == status for job in jobs):
+            if (pacer is None or await pacer.follow(jobs)) and all(job["status"] == status for job in jobs):
                 break
             if done != seen:
                 seen, seen_at = done, loop.time()
             elif loop.time() > seen_at + (limit := _STALL_TIMEOUT if done else _ZEROING_TIMEOUT):
-                raise Failed(f"copying to {self.activity.peer} has made no progress for {limit:g} s")
+                raise Failed(f"copying to {self._where} has made no progress for {limit:g} s")
             await self.activity.progress(
                 f"disks: {f'{format_size(done)} of {format_size(total)}' if total else 'preparing'}"
             )
             await self.instance.wait_change()
         for job in jobs if status == "concluded" else ():
             await self.instance.execute("job-dismiss", {"id": job["id"]})
-        return total
 
     def disconnect(self) -> None:
         """Shut the connections down, so that QEMU no longer waits for the target."""
@@ -220,5 +259,5 @@ class Sender:
             await clean_up(self.instance)
 
 
-def _remote_node(key: str) -> str:
+def remote_node(key: str) -> str:
     return f"{TEMPORARY}far-{key}"

@@ -14,8 +14,8 @@ from clusterd.client import Conflict, Failed, NoQuorum
 from clusterd.host.process_stat import read_stat
 from guests.config.machine import Machine
 from guests.config.storage import Volume
+from guests.core.majority import find_quorum_obstacles
 from guests.fencing import guard, watchdog
-from guests.fencing.timing import find_quorum_obstacles
 from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.programs import run_program
 from guests.service.host import Host
@@ -66,19 +66,45 @@ async def keep_guard(host: Host) -> None:
         await asyncio.to_thread(run_program, "systemctl", "start", guard.UNIT)
 
 
-def _keep_lab_guard(paths: HostPaths, daemon: str) -> None:
+async def renew_guard(host: Host) -> None:
+    """Replace a running guard, once in this service's life, so that both have the same version. Raises Failed."""
+    async with host.renewing_guard:
+        if host.has_new_guard:
+            return
+        if host.paths.in_lab:
+            await asyncio.to_thread(_keep_lab_guard, host.paths, host.cluster.path, renew=True)
+        elif host.launcher.uses_systemd:
+            state = await asyncio.to_thread(run_program, "systemctl", "show", "-P", "ActiveState", guard.UNIT)
+            if state.strip() == "active":
+                await asyncio.to_thread(run_program, "systemctl", "reload", guard.UNIT)
+        host.has_new_guard = True
+
+
+def _keep_lab_guard(paths: HostPaths, daemon: str, renew: bool = False) -> None:
     """Start a lab node's fencing process unless it is running. Like systemd, wait until it reports that it is ready.
 
     daemon: the path of the node's daemon socket.
+    renew:  replace a running process instead, and start none otherwise.
     """
     record = paths.run / "guard"
     with _starting, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as notifications:
-        if (known := read_record(record)) and Process(*known).exists():
+        known = read_record(record)
+        if bool(known and Process(*known).exists()) != renew:
             return
         notifications.bind("")  # the kernel chooses an abstract name
         notifications.settimeout(_START_TIMEOUT)
-        command = [sys.executable, "-m", "guests", "guard", "--socket", daemon, "--lab", str(paths.lab)]
+        command = [
+            sys.executable,
+            "-m",
+            "guests",
+            "new-guard" if renew else "guard",
+            "--socket",
+            daemon,
+            "--lab",
+            str(paths.lab),
+        ]
         environment = {**os.environ, "NOTIFY_SOCKET": f"@{notifications.getsockname()[1:].decode()}"}
+        environment |= {"MAINPID": str(known[0])} if renew else {}
         child = subprocess.Popen(command, stdin=subprocess.DEVNULL, env=environment)
         try:
             notifications.recv(1)

@@ -8,25 +8,33 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, suppress
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import AsyncClient, ClientError, Conflict, Failed
+from clusterd.control.codes import MAX_STOP_RANK, STOP_RANK_KEY
 from clusterd.paths import STORAGES
 from guests.cluster import reports, tree
+from guests.cluster.boot_order import rank_of
 from guests.cluster.calls import Call, Exchange
 from guests.cluster.reports import GuestState, Report, Trouble
 from guests.cluster.tree import Guest
+from guests.config.guest_file import renumbering_lock
+from guests.config.machine import LEVEL, Machine
 from guests.config.storage import Storages
-from guests.fencing.timing import Absences
+from guests.core.planned_work import PlannedWork
+from guests.core.timing import Absences
 from guests.qemu.instance import Instance
-from guests.qemu.launcher import Launcher
-from guests.qemu.paths import HostPaths
+from guests.qemu.launcher import Launcher, last_message
+from guests.qemu.monitor import QemuGone
+from guests.qemu.paths import HostPaths, read_record, write_record
 from guests.qemu.volumes import Volumes
 from guests.service.activity import SERVICE, Activity, Busy, Caller, Rank
 from guests.service.copies import Copies
+from guests.service.hanging import StorageWork
 
 if TYPE_CHECKING:
     from structlog.stdlib import BoundLogger
@@ -41,9 +49,13 @@ class Host:
     instances:     guest number -> its QEMU process. A process that has just exited may still be listed.
     activities:    guest number -> the operation in progress.
     troubles:      (guest number, subject) -> the problem to report.
-    refused:       the storages that root does not allow here. `unmet` lists the resulting problems.
+    refused:       the storages that root does not allow here.
+    unable:        guest number -> why this node could not take it over.
+    pending:       guest number -> the keys that take effect at its next start.
+    restarted:     guest number -> when it was taken over after a failure, and its memory in MiB.
     shutting_down: the guests that a user has asked to shut down. They are not restarted automatically, even if the
                    shutdown takes longer than its timeout.
+    planned:       the planned work for which the guard is relaxed.
     changed:       an event that wakes the supervisor. It is set when a guest, its configuration file or the cluster
                    may have changed.
     """
@@ -58,16 +70,21 @@ class Host:
         self.volumes = Volumes(paths)
         self.launcher = Launcher(paths, self.volumes, self.changed.set)
         self.copies = Copies(paths, self.volumes)
+        self.storage_work = StorageWork()
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
         self.troubles: dict[tuple[int, str], Trouble] = {}
         self.refused: tuple[str, ...] = ()
-        self.unmet: list[Trouble] = []
+        self.unable: dict[int, str] = {}
+        self.pending: dict[int, list[str]] = {}
+        self.restarted: dict[int, tuple[float, int]] = {}
         self.shutting_down: set[int] = set()
         self.absences = Absences()
+        self.planned = PlannedWork(*(read_record(paths.run / "planned") or ()))
+        self.renewing_guard, self.has_new_guard = asyncio.Lock(), False
         self.is_stopping = False
         self._tasks: set[asyncio.Task[None]] = set()
-        self._stalls: dict[Trouble, int] = {}  # with the Unix time at which each began
+        self._findings: dict[str, list[Trouble]] = {}
         self._publishing = asyncio.Lock()
         self._published: tuple[Report | None, float] = None, 0.0
 
@@ -85,6 +102,7 @@ class Host:
         task = asyncio.create_task(run())
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        task.add_done_callback(lambda _: work.close())  # if the task was cancelled before it started
         return task
 
     def running(self, vmid: int) -> Instance | None:
@@ -110,7 +128,7 @@ class Host:
         """
         deadline = time.monotonic() + _ABORT_TIMEOUT
         while (other := self.activities.get(vmid)) is not None:
-            yields = other.rank < rank or other.is_ending
+            yields = other.rank < rank or other.is_ending or other.is_brief
             is_stuck = yields and other.state != "undecided" and time.monotonic() > deadline
             if is_stuck and rank is Rank.URGENT and (instance := self.running(vmid)) is not None:
                 self.note(vmid, f"is killed, because it has been busy for too long: {other.what}")
@@ -126,8 +144,17 @@ class Host:
             raise Failed("clusterd-guests is stopping")
         activity = self.activities[vmid] = Activity(vmid, what, caller, rank, self.changed.set, state, peer)
         self.changed.set()
+        log = self.paths.log(vmid)
+        logged = log.stat().st_size if log.exists() else 0
         try:
             yield activity
+        except QemuGone as error:
+            with suppress(ClientError):
+                if not error.hint and log.exists():  # a clone occupies two guests, and the new one has no log
+                    last = last_message(log, logged, only_errors=True)
+                    me, words = (await tree.require_node(self.cluster))["name"], last and f"; its last message: {last}"
+                    error = QemuGone(f"{me}: {error.message}{words}", f"see {log} on {me}")
+            raise error from None
         finally:
             del self.activities[vmid]
             activity.ended.set()
@@ -144,6 +171,8 @@ class Host:
             raise Conflict(f"guest {vmid} belongs to {guest.node} now", "run the command again")
         if lock := guest.keys.get("lock"):
             hint = f"if no other program uses it, remove that line: clusterctl fs edit {guest.path}"
+            if guest.text.startswith(renumbering_lock(old := lock.removeprefix("renumber-")[:10])):
+                hint = f"to complete the change of its number, run `clusterctl guest renumber {old} {vmid}`"
             raise Conflict(f"{vmid}.conf has the line `lock: {lock[:40]}`", hint)
         if not even_if_held:
             await tree.require_released(self.cluster, vmid)
@@ -169,6 +198,13 @@ class Host:
         with suppress(ClientError):
             await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterd-guests")
 
+    def set_planned(self, planned: PlannedWork) -> None:
+        """Replace the planned work. It is stored, so that a restart of this service does not prolong it."""
+        if planned != self.planned:
+            write_record(self.paths.run / "planned", planned)
+            self.planned = planned
+            self.changed.set()
+
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
         """Set the problem to report for a guest under the key `subject`. If `trouble` is None, clear the problem."""
         known = self.troubles.pop((vmid, subject), None)
@@ -182,6 +218,15 @@ class Host:
         if trouble is not None:
             self.troubles[vmid, subject] = trouble
 
+    def set_findings(self, source: str, troubles: Iterable[Trouble]) -> None:
+        """Replace the problems that one repeated check has found. Those that persist keep their start time."""
+        known = self._findings.get(source, [])
+        since = {(one.code, one.guest): one.since for one in known}
+        found = [one._replace(since=since.get((one.code, one.guest), int(time.time()))) for one in troubles]
+        if found != known:
+            self._findings[source] = found
+            self.changed.set()
+
     async def publish(self) -> None:
         """Publish this node's report if it has changed or would soon expire."""
         async with self._publishing:
@@ -189,16 +234,21 @@ class Host:
             busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
             now = int(time.time())
             failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
-            self._stalls = {one: self._stalls.get(one, now) for one in _find_stalls(busy, failed)}
-            stalls = [one._replace(since=since) for one, since in self._stalls.items()]
-            troubles = sorted([*self.troubles.values(), *stalls, *self.unmet])
-            report = Report(0, 0, busy, self.copies.times(), troubles, self.refused)
+            self.set_findings("stalls", _find_stalls(busy, failed))
+            troubles = sorted(chain(self.troubles.values(), *self._findings.values()))
+            report = Report(0, 0, busy, self.copies.times(), troubles, self.refused, self.unable, LEVEL)
             last, when = self._published
             if report != last or time.monotonic() > when + reports.INTERVAL / 2:
                 data = report._replace(time=now, memory=available_memory()).encode()
                 with suppress(ClientError):
+                    await self.cluster.set_value(STOP_RANK_KEY, self._encode_rank(busy))
                     await self.cluster.set_value(reports.KEY, data)
                     self._published = report, time.monotonic()
+
+    def _encode_rank(self, busy: dict[int, GuestState]) -> bytes:
+        """Return the value for STOP_RANK_KEY, by which a shutdown waits for these guests. Empty if all are off."""
+        ranks = [rank_of(one.text) if (one := self.running(vmid)) else MAX_STOP_RANK for vmid in busy]
+        return max(ranks).to_bytes(4, "big") if ranks else b""
 
     def on_reconnect(self) -> None:
         """Schedule this node's report to be published again, because a restarted daemon has lost it."""
@@ -215,7 +265,10 @@ class Host:
         if instance.process.is_paused():
             return GuestState("paused", since, detail="its node is not part of a majority" if instance.patience else "")
         if instance.status == "running":
-            return GuestState("running", since)
+            pending, addresses = " ".join(self.pending.get(vmid, [])[:8])[:120], " ".join(instance.addresses)
+            return GuestState("running", since, pending=pending, addresses=addresses)
+        if instance.status == "suspended":
+            return GuestState("paused", since, detail="it has suspended itself")
         return GuestState("paused", since, detail=_DISK_ERROR * (instance.status == "io-error"))
 
 
@@ -234,6 +287,13 @@ def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterat
 def available_memory() -> int:
     """Return how much memory this host can give to new processes without swapping, in MiB."""
     return int(Path("/proc/meminfo").read_text().partition("MemAvailable:")[2].split()[0]) >> 10
+
+
+def require_memory(machine: Machine, reserved: int = 0) -> None:
+    """Raise Failed if this host has less memory available than a guest may use. reserved: MiB for other guests."""
+    if machine.memory > (available := max(0, available_memory() - reserved)):
+        text = f"it needs {machine.memory} MiB of memory, and {available} MiB are available"
+        raise Failed(text, f"stop other guests, or run `clusterctl guest set {machine.vmid} memory=MIB`")
 
 
 def as_client_error(error: ClientError | OSError) -> ClientError:

@@ -6,14 +6,16 @@ import asyncio
 import fcntl
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from clusterd.client import ClientError
+from clusterd.control.codes import STOP_RANK_KEY
 from clusterd.host.systemd import Notifier
 from guests.cluster import reports
 from guests.qemu.paths import HostPaths
-from guests.service import cold_start, operations, recovery
+from guests.service import cold_start, operations, recovery, relaxing, screen
 from guests.service.host import Host
 from guests.service.supervisor import Supervisor
 
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
     from structlog.stdlib import BoundLogger
 
 _RECONNECT = 0.1  # seconds
+_THREADS = 1024  # each guest may leave one waiting for a storage that hangs; Python's default is as low as 5
 _STOP_TIMEOUT = 8.0  # for operations in progress to abort; the next service finishes the others
 
 
@@ -42,21 +45,25 @@ def run_service(socket: str, paths: HostPaths, log: BoundLogger) -> int:
 
 async def _serve(socket: str, paths: HostPaths, log: BoundLogger) -> int:
     loop, stop, notifier = asyncio.get_running_loop(), asyncio.Event(), Notifier()
+    loop.set_default_executor(ThreadPoolExecutor(_THREADS))
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     host = Host(socket, paths, log, operations.on_request)
     await recovery.adopt(host)
     log.info(f"started; guests that are running: {', '.join(map(str, sorted(host.instances))) or 'none'}")
+    host.spawn(screen.serve(host, socket))
     booting = host.spawn(cold_start.start_after_boot(host))
     tasks = [host.spawn(work) for work in (_stay_in_group(host), _supervise(host), stop.wait())]
     notifier.ready("managing this node's guests")
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     notifier.stopping("stopping")
     booting.cancel()
+    await relaxing.plan_restart_of_systemd(host)
     tasks[1].cancel()
     await _abort_operations(host)
     with suppress(ClientError):
-        await host.cluster.set_value(reports.KEY, b"", timeout=1.0)
+        for key in (reports.KEY, STOP_RANK_KEY):
+            await host.cluster.set_value(key, b"", timeout=1.0)
     return 0 if stop.is_set() else 1
 
 

@@ -20,6 +20,7 @@ class Offer:
     key:        the pre-shared key for TLS.
     identities: disk key -> volume id (`Volumes.identify`), for each local disk.
     ports:      the source's TCP ports, one for each connection. Empty if the source runs version 0.3.0.
+    known:      the versions of the target's copy since which the source has tracked the changed blocks.
     """
 
     guest: Guest
@@ -29,6 +30,7 @@ class Offer:
     key: bytes = field(repr=False)
     identities: dict[str, str] = field(default_factory=dict)
     ports: list[int] = field(default_factory=list)
+    known: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,10 +39,12 @@ class Processor:
 
     chipset: QEMU's machine type, with its version.
     vendor:  the maker of the host's processors.
+    level:   see guests/config/machine.py. Version 0.3.0 omits it.
     """
 
     chipset: str
     vendor: str
+    level: int = 1
 
 
 def processor_vendor() -> str:

@@ -10,13 +10,17 @@ from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
 from guests.config.guest_file import is_set
 from guests.config.machine import parse_machine
-from guests.config.protection import parse_protection, protection_path
+from guests.config.protection import Protection, parse_protection, protection_path
+from guests.qemu.agent import request_shutdown
 from guests.qemu.instance import Instance
+from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import remove_record
+from guests.qemu.starter import BUTTON_INTERVAL
 from guests.service import boot_list
 from guests.service.activity import Activity, Caller, Rank
+from guests.service.clones import require_no_clones
 from guests.service.guarding import find_cached_disks, keep_guard, start_guard
-from guests.service.host import Host
+from guests.service.host import Host, require_memory
 
 Answer = dict[str, object]
 
@@ -24,7 +28,9 @@ Answer = dict[str, object]
 async def start(host: Host, caller: Caller, vmid: int) -> Answer:
     """Start a guest, or resume a paused one. This also lifts the hold that keeps a restored guest from starting."""
     async with host.occupy(vmid, "it is starting", caller) as activity:
-        await host.require_own(vmid, even_if_held=True)
+        guest = await host.require_own(vmid, even_if_held=True)
+        if not host.running(vmid) and not is_set(guest.keys, "template"):
+            require_memory(parse_machine(vmid, guest.text))  # automatic starts do not insist: it may have run like that
         await tree.release(host.cluster, vmid)
         changed = await start_guest(host, activity, "was started")
         host.shutting_down.discard(vmid)
@@ -41,10 +47,14 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
     if (instance := host.running(guest.vmid)) is not None:
         return await _resume(host, activity, guest, instance)
     if is_set(guest.keys, "template"):
-        raise Failed(f"{guest.vmid}.conf: template: a template cannot be started")
+        raise Failed(
+            f"{guest.vmid}.conf: template: a template cannot be started", f"run `clusterctl guest clone {guest.vmid}`"
+        )
     activity.state = "starting"
     machine = parse_machine(guest.vmid, guest.text)
     volumes = (await host.read_storages()).volumes(machine.disks)
+    await tree.require_allowed(host.cluster, guest.vmid, await tree.require_node(host.cluster))
+    await require_no_clones(host, guest, "started")
     patience = await _claim(host, guest, find_cached_disks(machine, volumes))
     await asyncio.to_thread(remove_record, host.paths.record(guest.vmid, "unchanged"))
     instance = await host.launcher.launch_guest(machine, guest.text, volumes, incoming=False, patience=patience)
@@ -77,7 +87,7 @@ async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
         if obstacles:
             raise ConfigRefused(f"guest {guest.vmid} is protected, so {'; '.join(obstacles)}")
         await start_guard(host)
-        change.write(path, mark, protection._replace(node=(await tree.require_node(host.cluster))["id"]).text)
+        change.write(path, mark, Protection(protection.patience, (await tree.require_node(host.cluster))["id"]).text)
     await change.commit(host.cluster)
     return protection.patience if protection else 0
 
@@ -105,9 +115,8 @@ async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None
             if instance.process.is_paused() or await instance.read_status() != "running":
                 raise Conflict(f"guest {vmid} is paused", f"run `clusterctl guest stop {vmid}`")
             seconds = parse_machine(vmid, instance.text).startup.down if timeout is None else timeout
-            await instance.execute("system_powerdown")
             host.shutting_down.add(vmid)
-            if await _wait_until_off(activity, instance, seconds):
+            if await press_until_off(activity, instance, seconds):
                 await host.announce(activity, "was shut down")
             elif force:
                 await instance.quit()
@@ -119,11 +128,21 @@ async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None
         return {"changed": instance is not None}
 
 
-async def _wait_until_off(activity: Activity, instance: Instance, seconds: float) -> bool:
+async def press_until_off(activity: Activity, instance: Instance, seconds: float) -> bool:
+    """Press a guest's power button and ask its agent, until its QEMU exits. Return False if `seconds` pass first.
+
+    Raises Aborted.
+    """
+    loop, due = asyncio.get_running_loop(), 0.0
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
             while not instance.ended.is_set():
                 activity.check()
+                if loop.time() >= due:
+                    due = loop.time() + BUTTON_INTERVAL
+                    with suppress(QemuGone):
+                        await instance.execute("system_powerdown")
+                    await asyncio.to_thread(request_shutdown, instance.folder)
                 await instance.wait_change()
     return instance.ended.is_set()
 
@@ -156,7 +175,7 @@ async def stay_stopped(host: Host, activity: Activity) -> None:
         protection = parse_protection(mark.text)
         if protection and protection.node == (await tree.require_node(host.cluster))["id"]:
             change = Change()
-            change.write(path, mark, protection._replace(node=0).text)
+            change.write(path, mark, Protection(protection.patience, 0).text)
             await change.commit(host.cluster)
     except ClientError as error:
         await activity.warn(f"if it is protected, it will be started again: {error.message}")

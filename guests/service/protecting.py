@@ -12,14 +12,15 @@ from __future__ import annotations
 import asyncio
 
 from clusterd.client import ClientError, Conflict, OutcomeUnknown
-from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
-from guests.config import jobs
 from guests.config.machine import parse_machine
 from guests.config.protection import MAX_PATIENCE, Protection, protection_path
+from guests.core.duties import interim_patience
+from guests.core.majority import find_quorum_obstacles
+from guests.core.timing import MARGIN
 from guests.fencing import watchdog
-from guests.fencing.timing import MARGIN, find_quorum_obstacles
+from guests.fencing.guard import boot_time
 from guests.service.activity import Activity, Caller
 from guests.service.arrival import check_machine
 from guests.service.guarding import check_fencing, find_cached_disks, keep_guard, start_guard
@@ -53,8 +54,7 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     volumes = (await host.read_storages()).volumes(machine.disks)
     disks = [(disk, volumes[disk.key]) for disk in machine.disks if disk.volume and not disk.cdrom]
     local = [disk.key for disk, volume in disks if not volume.storage.shared]
-    listed = jobs.read_jobs((await tree.read_file(host.cluster, REPLICATION_JOBS)).text)
-    holders = {job.target for job in listed if job.vmid == guest.vmid}
+    holders, rule = await tree.read_holders(host.cluster, guest.vmid), (await tree.read_rules(host.cluster))[guest.vmid]
     obstacles = find_quorum_obstacles(status)
     obstacles += find_cached_disks(machine, volumes)
     if local and not holders:
@@ -63,6 +63,9 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
         obstacles.append("its disks have changed since its start: restart it")
     able, warnings = [], []
     for node in status["nodes"]:
+        if not node["local"] and not rule.allows(node):
+            warnings.append(f"a rule forbids it on {node['name']}")
+            continue
         try:
             if (await host.exchange.ask(node, "check-standby", guest=guest))["virtual"]:
                 warnings.append(
@@ -118,7 +121,8 @@ async def _mark(host: Host, guest: Guest, patience: int) -> None:
     if instance is None:
         await change.commit(host.cluster)
         return
-    instance.set_patience(min(before or patience, patience))
+    instance.set_relaxed(min(instance.relaxed_until, boot_time()))  # this write removes the mark of planned work
+    instance.set_patience(interim_patience(before, patience))
     try:
         await keep_guard(host)
         await change.commit(host.cluster)

@@ -7,10 +7,11 @@ from contextlib import suppress
 
 from clusterd.client import ClientError, Failed
 from guests.cluster import tree
+from guests.qemu import quiescing
 from guests.qemu.instance import Instance
 from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import read_record
-from guests.service import arrival, memory_transfer
+from guests.service import arrival, drafts, memory_transfer
 from guests.service.activity import Activity
 from guests.service.departure import resume_after_migration
 from guests.service.disk_transfer import clean_up
@@ -46,12 +47,18 @@ async def recover(host: Host, vmid: int) -> None:
                 await _recover_instance(host, activity, instance)
 
 
+async def settle_draft(host: Host, vmid: int) -> None:
+    async with host.occupy(vmid, "an interrupted change is being undone"):
+        await drafts.settle(host, vmid)
+
+
 async def _recover_instance(host: Host, activity: Activity, instance: Instance) -> None:
     if await instance.read_status() in ("prelaunch", "inmigrate"):  # the guest has never run in it
         await instance.quit()
         return
     await memory_transfer.cancel(instance)
     await clean_up(instance)
+    await asyncio.to_thread(quiescing.release, instance.folder)
     if await instance.read_status() != "postmigrate":
         return
     guest = await _wait_for_owner(host, activity)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from contextlib import suppress
 
 from clusterd.client import ClientError, ConfigRefused
@@ -23,7 +22,7 @@ _MAX_NAMES, _MAX_TROUBLES = 20, 3  # a report must fit into one status value
 
 
 async def follow(host: Host) -> None:
-    """Keep `Host.refused` and `Host.unmet` up to date. This runs in its own task, because storage access may hang."""
+    """Keep `Host.refused` and its problems up to date. This runs in its own task, because storage access may hang."""
     while host.paths.allowed is not None:
         with suppress(ClientError):
             if not await find_other_manager(host.cluster):
@@ -35,16 +34,16 @@ async def _check(host: Host) -> None:
     storages = await host.read_storages()
     errors = await asyncio.to_thread(_find_refused, host, storages)
     needs = await _find_needs(host, storages) if errors else {}
-    me, since = (await tree.require_node(host.cluster))["name"], {one.fix: one.since for one in host.unmet}
-    unmet = []
+    me, unmet = (await tree.require_node(host.cluster))["name"], []
     for name in [name for name in errors if name in needs][:_MAX_TROUBLES]:
         error, guests = errors[name], needs[name]
         text = f"{me} cannot run {label_list('guest', guests)}: {error.message}"
         fix = error.hint[:1].upper() + error.hint[1:]
-        unmet.append(Trouble("warning", text, fix, code="storage_not_allowed", since=since.get(fix, int(time.time()))))
+        unmet.append(Trouble("warning", text, fix, code="storage_not_allowed"))
     refused = tuple(sorted(errors, key=lambda name: name not in needs)[:_MAX_NAMES])
-    if (refused, unmet) != (host.refused, host.unmet):
-        host.refused, host.unmet = refused, unmet
+    host.set_findings("storages", unmet)
+    if refused != host.refused:
+        host.refused = refused
         host.changed.set()
 
 

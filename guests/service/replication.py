@@ -1,8 +1,7 @@
 """Copies a guest's local disks to another node, so that the other node can take over the guest if this node fails.
 
-The first run begins by mirroring the full disks while the guest is running. Every run then takes a consistent snapshot
-of the changed blocks of all disks. The snapshot is saved in local temporary images and sent from there, so the guest
-never waits for the network.
+The first run begins by mirroring the full disks while the guest is running. Every run then sends a consistent snapshot
+of the changed blocks of all disks (deltas.py).
 """
 
 from __future__ import annotations
@@ -15,29 +14,28 @@ from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
 
-from clusterd.client import Conflict, Failed, LimitExceeded, NotFound
+from clusterd.client import Conflict, Failed, NotFound
 from clusterd.paths import DATACENTER, REPLICATION_JOBS
 from clusterd.text import format_size
 from guests.cluster import tree
+from guests.cluster.calls import Call
 from guests.cluster.tree import Change
 from guests.config import jobs
 from guests.config.machine import parse_machine
 from guests.config.options import read_route
 from guests.config.storage import Volume
-from guests.qemu.command_line import block_node
-from guests.qemu.instance import Instance
-from guests.qemu.paths import read_record, write_record
 from guests.qemu.volumes import Image
 from guests.service import changed_blocks, channels
 from guests.service.activity import Activity, Caller, Rank
+from guests.service.clones import require_no_clones
 from guests.service.copies import Copy
+from guests.service.deltas import estimate, has_room, send_changes
 from guests.service.departure import open_disks, read_local_disks
-from guests.service.disk_transfer import TEMPORARY, Sender, export_disks, read_sizes
+from guests.service.disk_transfer import Sender, export_disks, read_sizes
 from guests.service.host import Host
 from guests.service.offer import Offer
 from guests.service.power import Answer
-
-_SPARE = 64 << 20  # bytes that must stay free beside the temporary images
+from guests.service.unchanged import record_unchanged, track_unchanged
 
 
 async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: str | None) -> Answer:
@@ -79,6 +77,7 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
         raise Conflict(f"guest {vmid} is on {node} itself", "choose another node")
     if not local:
         raise Conflict(f"guest {vmid} has no local disks", "other nodes can use its shared storage")
+    await require_no_clones(host, guest, "replicated", only_local=True)  # `take` would separate it from them
     route = read_route((await tree.read_file(cluster, DATACENTER)).text, "replication")
     address = await channels.own_address(host, me, route.network)
     async with open_disks(host, machine, local) as instance:
@@ -86,129 +85,51 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
         if instance.process.is_paused():
             raise Conflict(f"guest {vmid} is paused")
         if is_stopped:
-            await _track_unchanged(host, instance, vmid, local, target["id"])
+            await track_unchanged(host, instance, vmid, local, target["id"])
         sizes, key = await read_sizes(instance, local), os.urandom(channels.KEY_BYTES)
         changes = await changed_blocks.read_changes(instance, local, target["id"])
-        known = {generation: sum(counts.values()) for generation, counts in changes.items()}
+        known = {generation: await estimate(host, local, counts) for generation, counts in changes.items()}
+        for volume in local.values():  # without room for the changes, the whole disks are sent
+            known = {
+                name: size for name, size in known.items() if await asyncio.to_thread(has_room, host, volume, size)
+            }
         with channels.reserve(address, len(local)) as reserved:
             offer = Offer(guest, route, address, sizes, key, ports=channels.ports_of(reserved))
             async with host.exchange.call(target, "receive-copy", offer=asdict(offer), generations=known) as call:
                 sender = Sender(instance, activity, call, reserved, route.limit)
                 try:
-                    generation, size = await _send(host, sender, offer, local, target["id"])
+                    generation, size = await _send(host, sender, call, key, local, target["id"])
                 finally:
                     await sender.close()
         await changed_blocks.stop_tracking(instance, target["id"], keep=generation)
     if is_stopped:
-        await asyncio.to_thread(_record_unchanged, host, vmid, local, target["id"], generation)
+        await asyncio.to_thread(record_unchanged, host, vmid, local, target["id"], generation)
     host.set_trouble(vmid, f"copy to {node}", None)
     return size
 
 
-async def _send(host: Host, sender: Sender, offer: Offer, local: Mapping[str, Volume], node: int) -> tuple[str, int]:
+async def _send(
+    host: Host, sender: Sender, target: Call, key: bytes, local: Mapping[str, Volume], node: int
+) -> tuple[str, int]:
     """Send the data needed to update the target's disk copy. Return the copy's new version id and the bytes sent."""
     instance, activity = sender.instance, sender.activity
-    ready = await activity.wait_for(sender.target, "ready")
-    base, size = ready["generation"], 0
+    ready = await activity.wait_for(target, "ready")
+    base, generation = ready["generation"], changed_blocks.new_generation()
     await changed_blocks.stop_tracking(instance, node, keep=base)
-    await channels.install_key(instance, offer.key, "client")
+    await channels.install_key(instance, key, "client")
     await sender.attach(local, ready["address"], ready["disks"])
     if not base:
         await changed_blocks.start_tracking(instance, local, node, base := changed_blocks.new_generation())
-        size = await sender.mirror({key: key for key in local})
+        await sender.mirror({key: key for key in local})
         await sender.finish_mirrors()
-        await activity.step(f"copied all of {', '.join(local)}: {format_size(size)}, encrypted")
-    if (changes := (await changed_blocks.read_changes(instance, local, node)).get(base)) is None:
-        raise Failed("QEMU has lost its list of changed blocks")
-    for key, volume in local.items():
-        await _add_delta(
-            host, instance, key, host.volumes.scratch(volume, "changes"), offer.sizes[key], sum(changes.values())
-        )
-    generation, taken = changed_blocks.new_generation(), time.monotonic()
     actions = await changed_blocks.plan_tracking(instance, local, node, generation)
-    for key in local:
-        job = {"job-id": key, "device": key, "target": _delta(key), "auto-dismiss": False}
-        source = {"sync": "bitmap", "bitmap": changed_blocks.bitmap_name(node, base), "bitmap-mode": "never"}
-        actions.append({"type": "blockdev-backup", "data": {**job, **source}})
-    await instance.execute("transaction", {"actions": actions})
-    await sender.wait_for_jobs("concluded")
-    changed = await sender.mirror({key: _delta(key) for key in local}, "top")
-    await sender.finish_mirrors()
-    await sender.target.send("complete", generation=generation, age=time.monotonic() - taken)
-    await activity.wait_for(sender.target, "done")
-    if changed or not size:
-        await activity.step(f"copied the changed blocks: {format_size(changed)}, encrypted")
-    return generation, size + changed
-
-
-async def _add_delta(host: Host, instance: Instance, key: str, delta: Volume, size: int, needed: int) -> None:
-    """Create a temporary image for a disk's changed blocks, unlink its file, and attach it to QEMU.
-
-    The free space is checked first, because the guest's own writes would fail if the image could not grow.
-    """
-
-    def create() -> Image:
-        _require_room(host, delta, needed)
-        host.volumes.remove(delta)
-        host.volumes.create(delta, size)
-        try:
-            return host.volumes.open(delta, direct=False)
-        finally:
-            host.volumes.remove(delta)
-
-    image = await asyncio.to_thread(create)
-    fdset: dict[str, int] = {}
-    try:
-        for descriptor in image.descriptors:
-            added = await instance.execute("add-fd", {**fdset, "opaque": TEMPORARY}, descriptor=descriptor)
-            fdset = {"fdset-id": added["fdset-id"]}
-    finally:
-        image.close()
-    empty = {"driver": "null-co", "size": size, "read-zeroes": True}  # so that a mirror copies only the changed blocks
-    await instance.execute("blockdev-add", {**block_node(_delta(key), image, fdset["fdset-id"]), "backing": empty})
-
-
-def _require_room(host: Host, delta: Volume, needed: int) -> None:
-    """Raise LimitExceeded unless the free space is at least twice `needed` bytes.
-
-    The margin allows for the blocks that the guest writes in the meantime.
-    """
-    if host.volumes.free_space(delta) < 2 * needed + _SPARE:
-        raise LimitExceeded(
-            f"{host.volumes.path(delta).parent} has no room for {format_size(needed)} of changed blocks"
-        )
-
-
-def _delta(key: str) -> str:
-    return f"{TEMPORARY}delta-{key}"
-
-
-def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
-    """Return the inode number and mtime of each raw image file, to detect changes made by other programs.
-
-    Block devices are skipped, because these values do not reflect changes to their content.
-    """
-    files = {str(one): host.volumes.stat(one) for one in local.values() if one.name.endswith(".raw")}
-    return {name: [stat.st_ino, stat.st_mtime_ns] for name, stat in files.items()}
-
-
-def _record_unchanged(host: Host, vmid: int, local: Mapping[str, Volume], node: int, generation: str) -> None:
-    """Record that a stopped guest's disks match their copy on `node`. The record is removed when the guest starts."""
-    path = host.paths.record(vmid, "unchanged")
-    write_record(path, {**(read_record(path) or {}), str(node): [generation, _stamps(host, local)]})
-
-
-async def _track_unchanged(host: Host, instance: Instance, vmid: int, local: Mapping[str, Volume], node: int) -> None:
-    """Create empty dirty bitmaps for raw volumes, if the disks have not changed since they were last copied to `node`.
-
-    Raw images cannot store bitmaps, so their bitmaps must be recreated. A new bitmap misses all earlier changes, and is
-    therefore correct only for an unchanged disk.
-    """
-    generation, stamps = (read_record(host.paths.record(vmid, "unchanged")) or {}).get(str(node), ("", {}))
-    if generation and stamps == await asyncio.to_thread(_stamps, host, local):
-        await changed_blocks.start_tracking(
-            instance, [key for key in local if local[key].format == "raw"], node, generation
-        )
+    taken = await send_changes(host, sender, local, changed_blocks.bitmap_name(node, base), actions, freeze=True)
+    size = sender.count_sent()
+    await target.send("complete", generation=generation, age=time.monotonic() - taken)
+    await activity.wait_for(target, "done")
+    what = "the changed blocks" if ready["generation"] else f"all of {', '.join(local)}"
+    await activity.step(f"copied {what}: {format_size(size)}, encrypted")
+    return generation, size
 
 
 async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: dict[str, int]) -> Answer:
@@ -234,7 +155,8 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
         if base and not all([await asyncio.to_thread(copies.can_merge, one) for one in local.values()]):
             base = ""
         for volume in local.values() if base else ():
-            await asyncio.to_thread(_require_room, host, host.volumes.scratch(volume, "delta"), generations[base])
+            if not await asyncio.to_thread(has_room, host, volume, generations.get(base, 0)):
+                base = ""
         try:
             images = {
                 key: partial(_create_target, host, volume, offer.sizes[key], base) for key, volume in local.items()

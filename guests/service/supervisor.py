@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
@@ -16,22 +17,26 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
-from clusterd.paths import HELD_GUESTS, NODES_FOLDER, PROTECTED_GUESTS, REPLICATION_JOBS
-from clusterd.text import join_first
+from clusterd.paths import HELD_GUESTS, MAINTENANCE_WINDOW, NODES_FOLDER, PROTECTED_GUESTS, REPLICATION_JOBS
+from clusterd.text import is_asleep, join_first
 from guests.cluster import reports, tree
-from guests.cluster.majority import configured_votes, has_majority
 from guests.cluster.overview import find_other_manager, read_reports
 from guests.cluster.reports import Report, Trouble
 from guests.config import jobs
 from guests.config.jobs import Job
+from guests.config.placement import Rules
 from guests.config.protection import Protection
+from guests.core import duties
+from guests.core.duties import Duty
+from guests.core.majority import configured_votes, has_majority, majority_ring
+from guests.core.timing import MARGIN
 from guests.fencing.guard import boot_time
-from guests.fencing.timing import MARGIN
 from guests.qemu.output import trim_file
-from guests.service import arrival, boot_list, recovery, refusals, takeover
+from guests.service import arrival, backups, boot_list, drafts, recovery, refusals, relaxing, shutdown, takeover
 from guests.service.activity import Aborted, Rank
-from guests.service.guarding import start_guard
+from guests.service.guarding import renew_guard, start_guard
 from guests.service.host import Host, as_client_error
+from guests.service.inspection import Inspector
 from guests.service.power import start_guest, stay_stopped
 from guests.service.replication import copy_disks
 from guests.service.usage import Usage
@@ -39,12 +44,6 @@ from guests.service.usage import Usage
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
 
-MISSING_FILE_TIMEOUT = 30.0
-"""Seconds for which a guest may run without a file. Some editors remove a file briefly while they save it."""
-TURN = 5.0
-"""Seconds that each node gets to restart a guest, before the next one tries too."""
-MAX_RESTARTS, RESTART_WINDOW = 3, 600.0
-"""The limit on automatic restarts of a protected guest: at most MAX_RESTARTS within RESTART_WINDOW seconds."""
 _RETRY = 10.0  # seconds after a failure
 _SETTLE = 0.05  # seconds between two rounds
 _LATE = 3.0  # age in seconds of a verdict at which later ones may have been missed
@@ -83,15 +82,23 @@ class Supervisor:
         self._busy: dict[tuple[int, str], bool] = {}  # the work in progress, and whether it is a copy
         self._not_before: dict[tuple[int, str], float] = {}
         self._missing_since: dict[int, float] = {}
-        self._restarts: dict[int, list[float]] = {}
+        self._restarts: dict[int, deque[float]] = {}
 
     async def run(self) -> None:
         """Check this node's guests after every change and at regular intervals, until the task is cancelled."""
         host = self._host
         async with asyncio.TaskGroup() as group:
             group.create_task(_forever(self._follow_verdicts))
-            group.create_task(refusals.follow(host))
-            for path in (NODES_FOLDER, PROTECTED_GUESTS, HELD_GUESTS, REPLICATION_JOBS):
+            inspector = Inspector(host)
+            for work in (
+                refusals.follow(host),
+                inspector.run(),
+                inspector.follow_addresses(),
+                backups.follow_plans(host),
+            ):
+                group.create_task(work)
+            group.create_task(_forever(partial(shutdown.follow, host)))
+            for path in (NODES_FOLDER, PROTECTED_GUESTS, HELD_GUESTS, MAINTENANCE_WINDOW, REPLICATION_JOBS):
                 group.create_task(_forever(partial(self._follow_files, path)))
             while True:
                 host.changed.clear()
@@ -99,8 +106,9 @@ class Supervisor:
                 with suppress(ClientError):
                     await self._round()
                 await asyncio.sleep(_SETTLE)
-                with suppress(TimeoutError):
-                    await asyncio.wait_for(host.changed.wait(), self._next_round - time.monotonic())
+                with suppress(TimeoutError):  # in Python 3.11, `wait_for` can swallow a cancellation
+                    async with asyncio.timeout(self._next_round - time.monotonic()):
+                        await host.changed.wait()
 
     async def _follow_files(self, path: str) -> None:
         async for _ in self._host.cluster.watch(path, reconnect=False):
@@ -132,6 +140,7 @@ class Supervisor:
         await host.publish()
         listed = jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
         owners, protections = await tree.read_owners(cluster), await tree.read_protections(cluster)
+        await relaxing.read_plans(host)
         held = await tree.read_held(cluster)
         protections = {vmid: protection for vmid, protection in protections.items() if vmid not in held}
         view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster), held)
@@ -142,13 +151,18 @@ class Supervisor:
                 self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid), pause=1.0)
             elif instance.status != "running" and not instance.process.is_paused():
                 self._begin(vmid, "status", instance.read_status, pause=1.0)
-        if view.status["quorum"]["quorate"]:
+        if view.status["cluster"].get("joining"):  # the tree may lack its guests, and may be exchanged again
+            self._missing_since.clear()
+        elif view.status["quorum"]["quorate"]:
             self._prepare_store(view)
             for vmid in host.paths.recorded(arrival.KIND):
                 self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid))
+            for vmid in host.paths.recorded(drafts.KIND):
+                self._begin(vmid, "cleanup", partial(recovery.settle_draft, host, vmid))
             self._check_owners(view)
             self._keep_running(view)
-            self._restart_orphans(view)
+            self._follow_plans(view)
+            self._restart_orphans(view, await tree.read_closed(cluster), await tree.read_rules(cluster))
             self._copy_disks(view)
         await self._usage.publish({vmid: node for vmid, node in owners.items() if node == view.me})
 
@@ -195,7 +209,8 @@ class Supervisor:
             self._host.set_trouble(vmid, subject, None)
         except (ClientError, OSError) as cause:
             error, pause = as_client_error(cause), 1.0
-            if not (subject == "status" or isinstance(error, Aborted | NoQuorum | NoDaemon) or "busy" in error.details):
+            passes = subject == "status" or isinstance(error, Aborted | NoQuorum | NoDaemon) or "busy" in error.details
+            if not (passes or await relaxing.is_host_shutting_down(self._host)):
                 text = f"guest {vmid}: {'start' if subject == 'run' else subject} failed: {error.message}"
                 self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint, code="guest_task_failed"))
                 pause = _RETRY
@@ -248,12 +263,14 @@ class Supervisor:
         own_jobs = [job for job in view.jobs if job.vmid in own and not job.disabled]
         wanted = {(job.vmid, f"{subject} {job.target}") for job in own_jobs for subject in ("copy to", "job for")}
         wanted |= {(vmid, "run") for vmid in own} | {
-            (vmid, "cleanup") for vmid in self._host.paths.recorded(arrival.KIND)
+            (vmid, "cleanup") for kind in (arrival.KIND, drafts.KIND) for vmid in self._host.paths.recorded(kind)
         }
         wanted |= {(vmid, "held") for vmid in own & view.held}
         wanted |= {(vmid, "restart") for vmid in view.protections if view.owners.get(vmid) in offline}
         wanted |= {
-            (vmid, subject) for vmid in self._host.instances for subject in ("owner", "guard", "file", "cleanup")
+            (vmid, subject)
+            for vmid in self._host.instances
+            for subject in ("owner", "guard", "mark", "file", "cleanup")
         }
         kept = {job.vmid for job in view.jobs if job.target == view.me} | self._host.activities.keys()
         for vmid in self._host.copies.times().keys() - kept:
@@ -271,15 +288,16 @@ class Supervisor:
         missing = host.instances.keys() - view.owners.keys()
         self._missing_since = {vmid: self._missing_since.get(vmid, now) for vmid in missing}
         for vmid in host.instances:
-            left = self._missing_since.get(vmid, math.inf) + MISSING_FILE_TIMEOUT - now
-            text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {MISSING_FILE_TIMEOUT:g} s"
+            left = duties.time_to_stop(view.owners.get(vmid), others, self._missing_since.get(vmid, now)) - now
+            limit = duties.MISSING_FILE_TIMEOUT
+            text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {limit:g} s"
             trouble = Trouble("warning", text, "Restore its file", code="guest_without_file")
             host.set_trouble(vmid, "file", trouble if vmid in missing else None)
             if (activity := host.activities.get(vmid)) is not None and view.owners.get(vmid) in others:
                 if activity.state != "arriving" or not host.paths.record(vmid, arrival.KIND).exists():
                     self._begin(vmid, "owner", partial(recovery.kill_if_elsewhere, host, vmid), even_if_busy=True)
-            elif left <= 0 or view.owners.get(vmid) in others:
-                self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=left <= 0))
+            elif left <= 0:
+                self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=vmid in missing))
             else:
                 self._wake_in(left)
 
@@ -290,61 +308,88 @@ class Supervisor:
         """
         host, booting = self._host, boot_list.read_boot_list(self._host.paths)
         for vmid, protection in view.protections.items():
-            if view.owners.get(vmid) != view.me or not protection.node or booting is None or vmid in booting:
+            if view.owners.get(vmid) != view.me or booting is None or vmid in booting:
                 continue
-            if protection.node != view.status["node"]["id"]:
+            patience = instance.patience if (instance := host.running(vmid)) else None
+            duty = duties.find_duty(protection, view.status["node"]["id"], patience, host.planned)
+            if duty is Duty.REFUSE:
                 text = f"guest {vmid} was moved by hand, so it is not restarted automatically"
                 host.set_trouble(
                     vmid, "run", Trouble("warning", text, f"clusterctl guest start {vmid}", code="guest_moved_by_hand")
                 )
-            elif (instance := host.running(vmid)) is None:
+            elif duty is Duty.START:
                 self._begin(vmid, "run", partial(self._start_again, vmid), pause=1.0)
-            elif not 0 < instance.patience <= protection.patience:  # its protection was edited by hand
+            elif duty is Duty.GUARD:  # its protection was edited by hand
                 self._begin(vmid, "guard", partial(self._guard, vmid))
+
+    def _follow_plans(self, view: _View) -> None:
+        """Relax or arm the guard for each protected guest of this node, and close a maintenance window that is over."""
+        host, now = self._host, boot_time()
+        self._wake_in(host.planned.next_timeout(now) - now)
+        if not majority_ring(view.status):
+            return
+        if not host.has_new_guard:
+            self._begin(0, "guard", self._renew_guard, pause=_RETRY)
+        if host.planned.is_overdue(now):
+            self._begin(0, "window", partial(relaxing.close_window, host), pause=1.0)
+        for vmid, protection in view.protections.items():
+            is_own = (view.owners.get(vmid), protection.node) == (view.me, view.status["node"]["id"])
+            if is_own and relaxing.next_step(host, vmid, protection):
+                self._begin(vmid, "mark", partial(relaxing.change_mark, host, vmid))
+
+    async def _renew_guard(self) -> None:
+        try:
+            await renew_guard(self._host)
+        except ClientError as error:
+            self._host.log.warning(f"the guard was not replaced, and keeps running: {error.message}")
 
     async def _start_again(self, vmid: int) -> None:
         host, now = self._host, time.monotonic()
         async with host.occupy(vmid, "it is starting") as activity:
-            guest, protection = await tree.find_guest(host.cluster, vmid), await self._read_protection(vmid)
+            guest, protection = (
+                await tree.find_guest(host.cluster, vmid),
+                await tree.read_protection(host.cluster, vmid),
+            )
             if not (guest and protection and protection.node == (await tree.require_node(host.cluster))["id"]):
                 return
             if vmid in host.shutting_down:
                 await stay_stopped(host, activity)
                 return
-            starts = self._restarts[vmid] = [
-                then for then in self._restarts.get(vmid, []) if now - then < RESTART_WINDOW
-            ]
-            if len(starts) >= MAX_RESTARTS:
-                text = f"it has ended {MAX_RESTARTS} times within {RESTART_WINDOW / 60:g} minutes"
+            starts = self._restarts.setdefault(vmid, deque(maxlen=duties.MAX_RESTARTS))
+            if not duties.may_restart(starts, now):
+                text = f"it has ended {duties.MAX_RESTARTS} times within {duties.RESTART_WINDOW / 60:g} minutes"
                 raise Conflict(text, f"clusterctl guest log {vmid}")
             await start_guest(host, activity, "is protected and was started again")
             starts.append(now)
 
     async def _guard(self, vmid: int) -> None:
         async with self._host.occupy(vmid, "it is being protected"):
-            instance, protection = self._host.running(vmid), await self._read_protection(vmid)
+            instance, protection = self._host.running(vmid), await tree.read_protection(self._host.cluster, vmid)
             if instance is not None and protection is not None:
                 await start_guard(self._host)
                 instance.set_patience(protection.patience)
 
-    async def _read_protection(self, vmid: int) -> Protection | None:
-        return (await tree.read_protections(self._host.cluster)).get(vmid)
-
-    def _restart_orphans(self, view: _View) -> None:
+    def _restart_orphans(self, view: _View, closed: set[str], rules: Rules) -> None:
         """Restart the protected guests of absent nodes on this node.
 
-        The remaining nodes attempt a restart one after another. Their order depends on the guest's number.
+        The remaining nodes attempt a restart one after another. Their order depends on the guest's number and rules.
+
+        closed: the nodes that receive no guests.
         """
-        host, names = self._host, sorted(view.reports.keys() | {view.me})
+        if view.me in closed:
+            return
+        host, ring = self._host, majority_ring(view.status)
+        me = next(node for node in view.status["nodes"] if node["local"])
         ids = {node["name"]: node["id"] for node in view.status["nodes"]}
         for vmid, protection in view.protections.items():
             owner = view.owners.get(vmid, "")
-            if not protection.node or ids.get(owner) != protection.node:
+            if not protection.node or ids.get(owner) != protection.node or not rules[vmid].allows(me):
                 continue
             is_copied = any(job.vmid == vmid for job in view.jobs)
-            patience = protection.patience + (0 if is_copied else (names.index(view.me) - vmid) % len(names) * TURN)
-            wait = host.absences.remaining(protection.node, patience, boot_time(), view.status["quorum"]["ring_id"])
-            if wait:
+            host.absences.on_protection(vmid, protection, boot_time())
+            wait = host.absences.remaining(vmid, protection, host.planned, boot_time(), ring)
+            wait += 0.0 if is_copied else _turn_delay(vmid, view, closed, rules)
+            if wait > 0:
                 self._wake_in(min(wait, MARGIN))
             elif not is_copied:
                 self._begin(vmid, "restart", partial(takeover.restart_here, host, vmid), pause=1.0)
@@ -360,8 +405,13 @@ class Supervisor:
     def _copy_disks(self, view: _View) -> None:
         """Start the replication jobs that are due, beginning with the most overdue one."""
         due, online = [], {node["name"] for node in view.status["nodes"] if node["online"]}
+        asleep = {node["name"] for node in view.status["nodes"] if is_asleep(node)}
         for job in (job for job in view.jobs if view.owners.get(job.vmid) == view.me and not job.disabled):
             if job.vmid in view.held:
+                continue
+            if job.target in asleep:
+                for subject in (f"job for {job.target}", f"copy to {job.target}"):
+                    self._host.set_trouble(job.vmid, subject, None)
                 continue
             report = view.reports.get(job.target)
             self._host.set_trouble(job.vmid, f"job for {job.target}", _find_job_trouble(job, report))
@@ -380,6 +430,21 @@ class Supervisor:
         what = f"its disks are being copied to {job.target}"
         async with self._host.occupy(job.vmid, what, rank=Rank.BACKGROUND, peer=job.target) as activity:
             await copy_disks(self._host, activity, job.target)
+
+
+def _turn_delay(vmid: int, view: _View, closed: set[str], rules: Rules) -> float:
+    """Return the seconds for which this node leaves a restart to others. Those that break fewer rules come first."""
+    staying = {other: node for other, node in view.owners.items() if node != view.owners[vmid]} if vmid in rules else {}
+    names = {view.me, *(name for name, report in view.reports.items() if vmid not in report.unable)} - closed
+    following = {one for one in rules.partners(vmid, "together") if view.owners.get(one) == view.owners[vmid]}
+    broken = {name: len(list(rules.objections(vmid, name, staying))) for name in names}
+    for name in names & view.reports.keys():
+        broken[name] += len(following & view.reports[name].unable.keys())
+    equal = [name for name in names if broken[name] == broken[view.me]]
+    first = min([vmid, *rules.partners(vmid, "together")])  # so that they all choose the same node
+    return sum(count < broken[view.me] for count in broken.values()) * duties.TURN + duties.turn_delay(
+        first, view.me, equal
+    )
 
 
 def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:

@@ -4,24 +4,28 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from typing import NamedTuple
 
 from clusterd.client import Conflict, Failed
 from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import tree
-from guests.cluster.majority import configured_votes, has_majority
 from guests.cluster.tree import Guest
 from guests.config import jobs
 from guests.config.machine import Machine, parse_machine
-from guests.config.protection import Protection, parse_protection, protection_path
+from guests.config.protection import Protection, protection_path
 from guests.config.storage import Storages, Volume
+from guests.core.majority import majority_ring
 from guests.fencing.guard import boot_time
 from guests.service.activity import Activity, Caller
 from guests.service.arrival import Arrival, check_machine, finish_arrival, require_cleaned_up
 from guests.service.copies import Copy
 from guests.service.guarding import start_guard
-from guests.service.host import Host, available_memory
+from guests.service.host import Host, require_memory
 from guests.service.power import Answer, start_guest
+from guests.service.relaxing import read_plans
+
+_BOOT_TIME = 300.0  # seconds after which a restarted guest has taken the memory that it needs
 
 
 class _Orphan(NamedTuple):
@@ -52,7 +56,8 @@ async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tupl
             raise Conflict(f"guest {vmid} belongs to {guest.node}, not to {node}")
         if 0 < orphan.wait < math.inf:
             text = f"guest {vmid} is protected, and {node} may still run it for {math.ceil(orphan.wait)} s"
-            raise Conflict(text, "wait until then")
+            sooner = f"if {node} is switched off, `clusterctl fs rm {protection_path(vmid)}` ends the protection"
+            raise Conflict(text, f"wait until then; {sooner}")
         confirm = guest.revision, copy.generation if copy else ""
         if confirmed is not None:
             if confirmed != confirm:
@@ -76,30 +81,38 @@ async def restart_here(host: Host, vmid: int) -> None:
         orphan = await _examine(host, vmid)
         if orphan.wait or orphan.local:
             return
-        if orphan.machine.memory > available_memory():
-            raise Failed(f"it needs {orphan.machine.memory} MiB of memory, and {available_memory()} MiB are available")
+        _reserve_memory(host, orphan.machine)
         await start_guard(host)
         await _move_here(host, activity, orphan)
         await start_guest(host, activity, f"lost its node {orphan.guest.node} and was restarted")
 
 
+def _reserve_memory(host: Host, machine: Machine) -> None:
+    """Reserve a guest's memory while it boots, because the host counts only what is in use. Raises Failed."""
+    now, reserved = time.monotonic(), 0
+    host.restarted.pop(machine.vmid, None)
+    for vmid, (since, memory) in host.restarted.items():
+        if now < since + _BOOT_TIME and ((instance := host.running(vmid)) or vmid in host.activities):
+            reserved += max(0, memory - (instance.process.resident() >> 20 if instance else 0))
+    require_memory(machine, reserved)
+    host.restarted[machine.vmid] = now, machine.memory
+
+
 async def _examine(host: Host, vmid: int) -> _Orphan:
     """Check that a guest's node is offline, and that this node can run the guest. Raises ClientError."""
-    cluster = host.cluster
-    guest = await tree.require_guest(cluster, vmid)
-    protection = parse_protection((await tree.read_file(cluster, protection_path(vmid))).text)
+    cluster, asked = host.cluster, boot_time()
+    guest, protection = await tree.require_guest(cluster, vmid), await tree.read_protection(cluster, vmid)
+    await read_plans(host)
     status = await cluster.status()  # after the files: a node that has returned since then changes their revisions
     me, owner = status["node"]["name"], next((one for one in status["nodes"] if one["name"] == guest.node), None)
     if owner is not None and owner["online"]:
         raise Conflict(f"{guest.node} is online", f"run `clusterctl guest migrate {vmid} {me}`")
     wait = math.inf
-    if (
-        owner
-        and protection
-        and protection.node == owner["id"]
-        and has_majority(status["quorum"], configured_votes(status))
-    ):
-        wait = host.absences.remaining(owner["id"], protection.patience, boot_time(), status["quorum"]["ring_id"])
+    if owner and protection and protection.node == owner["id"]:
+        host.absences.on_protection(vmid, protection, boot_time())
+        wait = max(0.0, host.absences.remaining(vmid, protection, host.planned, asked, majority_ring(status)))
+    await tree.require_target(cluster, me)
+    await tree.require_allowed(cluster, vmid, await tree.require_node(cluster))
     await require_cleaned_up(host, vmid)
     storages, machine = await host.read_storages(), parse_machine(vmid, guest.text)
     await asyncio.to_thread(check_machine, host, machine, storages)
@@ -109,7 +122,9 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
         copy = None
     for key, volume in local.items():
         if copy is None or str(volume) not in copy.sizes or copy.identity != machine.smbios.get("uuid", ""):
-            raise Failed(f"{key}: the volume {volume} is only on {guest.node}, and {me} has no copy of it")
+            hint = f"to take it without that disk, remove its line: clusterctl fs edit {guest.path}"
+            text = f"{key}: the volume {volume} is only on {guest.node}, and {me} has no copy of it"
+            raise Failed(text, hint if copy and str(volume) not in copy.sizes else "")
     return _Orphan(guest, machine, storages, local, copy, protection, wait)
 
 

@@ -7,7 +7,6 @@ import os
 import re
 import time
 from contextlib import suppress
-from pathlib import Path
 
 from clusterd.host.process_stat import read_stat
 from guests.cluster import reports, tree
@@ -48,8 +47,7 @@ class Usage:
                     process = instance.process
                     ticks = self._ticks[process] = read_stat(process.pid).cpu
                     used = (ticks - earlier.get(process, ticks)) / os.sysconf("SC_CLK_TCK")
-                    pages = int(Path(f"/proc/{process.pid}/statm").read_text().split()[1])
-                    cpu, memory = f"{used / seconds / cores:.4f}", str(pages * os.sysconf("SC_PAGE_SIZE"))
+                    cpu, memory = f"{used / seconds / cores:.4f}", str(process.resident())
             name = re.sub(r"[^\w.-]", "", keys.get("name", ""))[:128] or f"vm{guest.vmid}"
             state = (now - instance.since, name, "running") if instance else (0, name, "stopped")
             columns = (*state, int(is_set(keys, "template")), now, cores, cpu, (memory_of(keys) or 0) << 20, memory)

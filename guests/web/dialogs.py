@@ -143,7 +143,7 @@ async def _create(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="guest create",
         title="Create a guest",
-        text="It has a serial console and no screen. To fill its disk from an image, use `--import` on a terminal.",
+        text="It has a screen and a serial console. To fill its disk from an image, use `--import` on a terminal.",
         fields=(
             Field("--name", "Name"),
             _node_field("--on", "Node", await read_overview(cluster), prefer=status["node"]["name"]),

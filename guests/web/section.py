@@ -1,8 +1,9 @@
-"""Defines the pages about guests: a list, and one page for each guest."""
+"""Defines the pages about guests: a list, and for each guest a page and its consoles."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,10 @@ from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.web.sections import Section
 from guests.cluster import tree
+from guests.cluster.console_socket import Kind
 from guests.cluster.orphans import read_takers
-from guests.cluster.overview import describe_hardware, describe_state, find_other_manager, read_overview
+from guests.cluster.overview import consoles_of, describe_hardware, describe_state, find_other_manager, read_overview
+from guests.web.consoles import load_page, open_console
 from guests.web.dialogs import DIALOGS
 
 
@@ -38,7 +41,8 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
     is_orphan = not any(node["online"] and node["name"] == row["node"] for node in overview.nodes)
     return {
         "guest": {**row, "words": describe_state(row)},
-        "hardware": describe_hardware(guest.keys),
+        "hardware": describe_hardware(guest, row),
+        "consoles": consoles_of(guest),
         "file": guest.path,
         "is_orphan": is_orphan,
         "takers": await read_takers(cluster, guest) if is_orphan else [],
@@ -47,9 +51,15 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
     }
 
 
+_CONSOLES: dict[str, Kind] = {"/guests/{vmid:int}/screen": "screen", "/guests/{vmid:int}/console": "console"}
 SECTION = Section(
     "Guests",
     Path(__file__).with_name("templates"),
-    {"/guests": ("guests.html", load_list), "/guests/{vmid:int}": ("guest.html", load_one)},
+    {
+        "/guests": ("guests.html", load_list),
+        "/guests/{vmid:int}": ("guest.html", load_one),
+        **{path: ("guest_console.html", partial(load_page, kind)) for path, kind in _CONSOLES.items()},
+    },
     DIALOGS,
+    {path: partial(open_console, kind) for path, kind in _CONSOLES.items()},
 )

@@ -164,6 +164,7 @@ class DeviceClient:
         """The last event about the vote."""
         self._cluster = cluster
         self._hold = hold
+        self._hold_seq = self._offered_seq = 0  # of the first request with this hold; of the last one that was answered
         self._has_lease = has_lease
         self._entropy = entropy
         self._log = RateLimitedLog(log)
@@ -298,9 +299,7 @@ class DeviceClient:
     def set_options(self, options: DeviceOptions, hold: float, now: float) -> None:
         """Apply new quorum device settings. Reconnect unless the change affects only the heuristics."""
         old, self.options = self.options, options
-        if hold != self._hold:
-            self._hold = hold
-            self.reconnect("the token timeout has changed", now)
+        self.set_hold(hold, now)
         if options.heuristics != old.heuristics:
             self._reports.heuristics = Heuristics(options.heuristics)
             self._run_heuristics(now)
@@ -310,6 +309,21 @@ class DeviceClient:
                 self._publish(now)
             self.reconnect("the settings of the quorum device have changed", now)
         self._report(now)
+
+    def set_hold(self, hold: float, now: float) -> None:
+        """Change the `hold` of the constructor, without losing the connection or the vote."""
+        if hold != self._hold:
+            self._hold, self._hold_seq = hold, self._seq + 1
+            if isinstance(self._phase, Established) and self._phase.witness:
+                self._request(Message(MessageKind.SET_OPTION, witness=self._offer(self._heartbeat.longest)), now)
+            elif self._step is Step.INTRODUCING:
+                self.reconnect("the token timeout has changed", now)
+
+    @property
+    def is_hold_known(self) -> bool:
+        """True if this node has no vote, and can get none, that the arbiter gave with a previous `hold` in mind."""
+        is_connected = isinstance(self._phase, Established) and self._phase.witness
+        return self._offered_seq >= self._hold_seq or not (is_connected or (self.vote.cast and self.vote.witness))
 
     def on_lease(self, now: float) -> bool:
         """Send any membership report that was held back until this node's lease on the ring was renewed.
@@ -408,7 +422,7 @@ class DeviceClient:
         if reply.error != ErrorCode.NO_ERROR:
             self._refuse(reply.error or 0, now)
             return
-        witness = reply.witness is not None
+        witness, self._offered_seq = reply.witness is not None, self._hold_seq
         if not witness:
             self._ballot = Ballot(pending=True)
         self._reports.start_connection(witness)
@@ -433,6 +447,8 @@ class DeviceClient:
         refused = False
         if message.vote is not None and message.ring is not None:
             refused = self._on_vote(session, message.vote, message.ring)
+        if kind == MessageKind.SET_OPTION_REPLY:
+            self._offered_seq = max(self._offered_seq, message.seq or 0)
         if kind == MessageKind.SET_OPTION_REPLY and message.heartbeat_ms is not None:
             self._heartbeat.on_confirmed(message.heartbeat_ms / 1000)
         elif kind == MessageKind.ECHO_REPLY:

@@ -78,9 +78,14 @@ class Heartbeat:
         return self.answered + CLOCKS * SILENT_HEARTBEATS * self.interval
 
     @property
+    def longest(self) -> float:
+        """The interval in use, or a longer one that has been requested."""
+        return max(self.interval, self._requested)
+
+    @property
     def lost_at(self) -> float:
         """The time at which the connection counts as lost if no answer arrives."""
-        return self.answered + GIVE_UP * max(self.interval, self._requested)
+        return self.answered + GIVE_UP * self.longest
 
     def on_sent(self, kind: MessageKind, seq: int, now: float) -> None:
         if kind in REPLIES and len(self._waiting) < _MAX_WAITING:

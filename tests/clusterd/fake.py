@@ -73,7 +73,7 @@ class FakeAdmission:
         return {**told, "problems": [{"message": "it is late", "forced": True}], "warnings": []}
 
     async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Any:
-        return {"probes": []}
+        return {"probes": [], "too_slow": None}
 
     async def admit(
         self,
@@ -123,6 +123,26 @@ class FakeArbiterCheck:
         return [{"id": i, "name": f"n{i}", "round_trip_s": 0.0004, "reason": ""} for i in (1, 2, 3)]
 
 
+class FakeShutdown:
+    """Completes a shutdown at once. stages: those of the nodes afterwards."""
+
+    def __init__(self) -> None:
+        self.watchers: list[Callable[[Any], None]] = []
+        self.stages = ["off", "closed", "off"]
+        self.within: float | None = None
+
+    def begin(self, seconds: float) -> Any:
+        self.within = seconds
+        for push in self.watchers:
+            push(self.state())
+        return self.state()
+
+    def state(self) -> Any:
+        stages = self.stages if self.within else ["running"] * 3
+        nodes = [{"id": i, "name": f"n{i}", "stage": stage} for i, stage in enumerate(stages, 1)]
+        return {"stage": stages[0], "turn": 0, "late": False, "left_s": self.within, "nodes": nodes}
+
+
 class FakeBackend(FakeFiles):
     """The handlers of one node, in one object. `fail` makes the next change raise, `hang` makes it never return."""
 
@@ -159,6 +179,7 @@ class FakeBackend(FakeFiles):
         self.admission = FakeAdmission()
         self.programs: dict[str, list[Any]] = {"connected": [], "refused": []}
         self.login = FakeLogin()
+        self.shutdown = FakeShutdown()
         self.arbiter_check = FakeArbiterCheck()
         self.admin = self.files = self.local = self.views = self.processes = self.group_senders = self.local_leases = (
             self
@@ -168,6 +189,8 @@ class FakeBackend(FakeFiles):
         self.gone: list[tuple[bytes, int, Reason]] = []  # who left which group, and how
 
     # looking
+
+    last_texts = None
 
     def quorum(self) -> Any:
         total = len(self.members)
@@ -305,6 +328,9 @@ class FakeBackend(FakeFiles):
 
     def watch_events(self, push: Callable[[Any], None]) -> Callable[[], None]:
         return _listen(self.event_watchers, push)
+
+    def watch_shutdown(self, push: Callable[[Any], None]) -> Callable[[], None]:
+        return _listen(self.shutdown.watchers, push)
 
     def past_events(self) -> Any:
         return {"events": list(self.latest_events)}
@@ -528,7 +554,7 @@ class FakeBackend(FakeFiles):
         self.debug = on
         return {"debug": on}
 
-    def set_cuts(self, cuts: list[Any]) -> None:
+    def set_cuts(self, cuts: list[Any], delays: list[Any]) -> None:
         self.cuts = list(cuts)
 
     # inside

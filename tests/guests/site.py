@@ -8,6 +8,7 @@ from __future__ import annotations
 import io
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -31,6 +32,7 @@ from tests.harness.processes import ROOT, start_process
 from tests.harness.waiting import wait_until
 
 NODES = (1, 2, 3)
+_FIRMWARE = re.compile(rb"^\s*$|[a-z\x1b]")  # the messages of SeaBIOS
 needs_qemu = pytest.mark.needs(QEMU, "qemu-img")
 
 
@@ -137,6 +139,11 @@ class Site:
 
     # guests
 
+    def next_number(self) -> int:
+        """Return a number that no guest of this site has had."""
+        self._next += 1
+        return self._next
+
     def add_guest(
         self,
         node: int = 1,
@@ -149,7 +156,7 @@ class Site:
         **keys: object,
     ) -> int:
         """Add a guest that counts, as an administrator would by hand. more: follows the counter's part of the disk."""
-        vmid = self._next = self._next + 1
+        vmid = self.next_number()
         folder = self.images(vmid, None if shared else node)
         folder.mkdir(parents=True)
         (raw := folder / f"vm-{vmid}-disk-0.raw").write_bytes(counter_disk(dirty) + more)
@@ -172,7 +179,7 @@ class Site:
     def counts(self, vmid: int) -> list[int]:
         """Return the numbers that all QEMUs of a guest have printed, in the order of their starts."""
         printed = b"".join(path.read_bytes() for path in sorted(self.folder.glob(f"consoles/{vmid}.*")))
-        return [int(line) for line in printed.split(b"\r\n")[:-1]]
+        return [int(line) for line in printed.split(b"\r\n")[:-1] if not _FIRMWARE.search(line)]
 
     def wait_counting(self, vmid: int) -> None:
         def size() -> int:
@@ -235,7 +242,7 @@ class Site:
         for folder in self.paths(node).run.glob("*/"):
             wait_until(lambda name=folder.name: not self.paths(node).process(name), "the end of QEMU")
 
-    def start_services(self, *nodes: int, wait: bool = True) -> None:
+    def start_services(self, *nodes: int, wait: bool = True, sources: Path = ROOT) -> None:
         """Start the services that are not running, and wait until they can be called."""
         started = [node for node in nodes if node not in self._services]
         for node in started:
@@ -247,7 +254,8 @@ class Site:
             self._services[node] = start_process(
                 [sys.executable, "-m", "tests.guests.staged_service", *map(str, words)],
                 self.folder / f"n{node}/services.log",
-                {"PATH": f"{self.folder}/bin:{os.environ['PATH']}"},
+                {"PATH": f"{self.folder}/bin:{os.environ['PATH']}", "PYTHONPATH": str(sources)},
+                cwd=sources,
                 process_group=self._groups[node].pid,
             )
         for node in nodes if wait else ():
@@ -285,7 +293,7 @@ class Site:
                 if process is not None:
                     process.send(signal.SIGKILL)
         logs = "".join(path.read_text() for path in sorted(self.folder.glob("n?/services.log")))
-        print(logs)
+        print(logs, *(path.read_text() for path in self.folder.glob(f"n?/guests/state/{self._next}.log")))
         for path in self.folder.glob("n?/services.log"):
             path.write_text("")
         assert "Traceback" not in logs and "internal error" not in logs

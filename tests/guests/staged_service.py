@@ -14,9 +14,20 @@ from pathlib import Path
 from typing import Any
 
 from guests.__main__ import main
-from guests.fencing import timing
+from guests.core import duties, timing
 from guests.qemu.launcher import Launcher
-from guests.service import activity, arrival, channels, cold_start, departure, memory_transfer, supervisor
+from guests.service import (
+    activity,
+    arrival,
+    backups,
+    channels,
+    cold_start,
+    departure,
+    hanging,
+    inspection,
+    memory_transfer,
+    pacing,
+)
 from guests.service.copies import Copies
 from guests.service.disk_transfer import Sender
 
@@ -66,6 +77,17 @@ def hold_finish() -> None:
     Copies.finish = held
 
 
+def limit_speed() -> None:
+    """Copy only 4 MiB per second while the file `hold-speed` exists."""
+    create = Sender.__init__
+
+    def limited(self: Sender, *arguments: Any) -> None:
+        create(self, *arguments)
+        self._limit = 4096 if (NODE / "hold-speed").exists() else self._limit
+
+    Sender.__init__ = limited
+
+
 def hold_back_ports() -> None:
     ports_of = channels.ports_of
     channels.ports_of = lambda reserved: [] if (NODE / "hold-ports").exists() else ports_of(reserved)
@@ -74,12 +96,16 @@ def hold_back_ports() -> None:
 if __name__ == "__main__":
     hold(Sender, "attach", before="attach")
     hold(Sender, "mirror", after="mirrored")
+    hold(Sender, "finish_mirrors", before="finish")
     hold(departure._Departure, "_release_memory", before="switch")
     hold(arrival, "commit", before="commit", after="committed")
     hold_finish()
     hold_back_ports()
     keep_consoles()
-    timing.MARGIN, supervisor.TURN, supervisor.MISSING_FILE_TIMEOUT = 1.5, 1.0, 1.5
+    limit_speed()
+    timing.MARGIN, duties.TURN, duties.MISSING_FILE_TIMEOUT = 1.5, 1.0, 1.5
     activity._PROGRESS_INTERVAL = 0.1
     memory_transfer.STEP, cold_start.LATE_STORAGE = 0.3, 3.0
+    backups.INTERVAL, inspection.INTERVAL, inspection.BOOT_TIME = 1.0, 1.0, 5.0
+    hanging.BRIEF, hanging.LONG, pacing.PERIOD = 5.0, 15.0, 0.5
     sys.exit(main())

@@ -11,9 +11,9 @@ import pytest
 
 from clusterd.cli.main import call
 from clusterd.client import ConfigRefused, Denied, UsageError
-from guests.admin import image_import, storage
+from guests.admin import storage
 from guests.config.storage import Storages
-from guests.qemu import allowed, folders, images, paths
+from guests.qemu import allowed, folders, image_import, images, paths
 from guests.qemu.volumes import Volumes
 from tests.guests.site import needs_qemu
 

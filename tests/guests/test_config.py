@@ -16,6 +16,7 @@ from guests.config.options import Route, choose_address, read_mac_prefix, read_n
 from guests.config.protection import Protection, parse_protection
 from guests.config.storage import Storage, Storages
 from guests.qemu.command_line import Descriptors, guest_arguments
+from guests.qemu.tap import Tap
 from guests.qemu.volumes import Image
 
 TYPICAL = """\
@@ -86,7 +87,7 @@ def test_a_typical_file_works() -> None:
     assert (machine.name, machine.memory, machine.chipset) == ("web-1", 4096, "pc-i440fx-7.2")
     assert machine.cpu[0] == "qemu64" and {"+aes", "+sse4.2", "+pcid"} < set(machine.cpu)
     assert machine.startup == Startup(2, 30, 60) and machine.boot == ("scsi0", "ide2", "net0")
-    assert machine.ignored == ("cpuunits", "iothread of scsi0", "firewall of net0")
+    assert machine.ignored == ("cpuunits", "firewall of net0")
     assert snapshot_names(TYPICAL + "[PENDING]\n") == ["before"]
     local = Storages(STORAGES, "n1").local_volumes(machine.disks)
     assert {key: str(volume) for key, volume in local.items()} == {"scsi0": "local-lvm:vm-100-disk-0"}
@@ -96,7 +97,9 @@ def test_devices_are_where_proxmox_puts_them() -> None:
     """So the first network card keeps the name ens18. QEMU gets no path, and starts paused in its sandbox."""
     images = {key: Image((7, 8), "raw", False, True) for key in ("ide2", "scsi0", "scsi1")}
     sockets = dict.fromkeys(("monitor", "power", "agent"), 5)
-    words = guest_arguments(parse_machine(100, TYPICAL), Descriptors(sockets, images, {"net0": 9}), incoming=False)
+    words = guest_arguments(
+        parse_machine(100, TYPICAL), Descriptors(sockets, images, {"net0": Tap("tap", 9, 1500)}), incoming=False
+    )
     assert "virtio-net-pci,netdev=net0,mac=BC:24:11:12:34:56,bus=pci.0,addr=0x12,bootindex=102" in words
     assert "-S" in words and "spawn=deny" in words[words.index("-sandbox") + 1]
     assert "/" not in " ".join(words).replace("/dev/fdset/", "")
@@ -105,13 +108,15 @@ def test_devices_are_where_proxmox_puts_them() -> None:
 @pytest.mark.parametrize(
     ("line", "reason"),
     [
-        ("hostpci0: 01:00", "hostpci0: this key is not supported"),
-        ("efidisk0: local:100/e.raw", "efidisk0: this key"),
-        ("args: -drive file=/etc/shadow", "args: this key"),
+        ("hostpci0: 01:00", "hostpci0: passthrough is not supported"),
+        ("usb0: host=1-2", "usb0: USB devices are not supported"),
+        ("efidisk0: local:100/e.raw,efitype=8m", "efidisk0: '8m'"),
+        ("args: -drive file=/etc/shadow", "args: arguments for QEMU"),
         ("hookscript: local:snippets/x", "hookscript: this key"),
-        ("bios: ovmf", "bios: 'ovmf' is not supported"),
+        ("rng0: source=/dev/hwrng", "rng0: '/dev/hwrng' is not supported"),
         ("scsi0: /dev/sda", "scsi0: '/dev/sda' is not a volume"),
-        ("ide2: local-lvm:vm-100-cloudinit,media=cdrom", "ide2: cloud-init"),
+        ("ipconfig0: ip=192.0.2.1", "ipconfig0: expected dhcp, or an address with its prefix"),
+        ("scsi0: local:100/a.raw\nscsi1: local:100/a.raw", "scsi1: scsi0 has the same volume"),
         ("scsi0: local:100/a.raw,serial=a,b", "scsi0: unexpected 'b'"),
         ("scsi0: local:100/a.raw,snapshot=1", "scsi0: the property snapshot"),
         ("net0: virtio=BC:24:11:12:34:56,bridge=vmbr0,trunks=1", "net0: the property trunks"),
@@ -119,7 +124,7 @@ def test_devices_are_where_proxmox_puts_them() -> None:
         ("net0: virtio,bridge=vmbr0", "net0: expected MODEL=MAC"),
         ("name: a,process=b", "name: "),
         ("cpu: custom-mine", "cpu: "),
-        ("cpu: host,hidden=1", "cpu: the property hidden"),
+        ("cpu: host,phys-bits=40", "cpu: the property phys-bits"),
         ("serial0: /dev/ttyS0", "serial0: "),
         ("memory: lots", "memory: expected a whole number"),
         ("vcpus: 3", "vcpus: "),
@@ -162,7 +167,7 @@ def test_storages_of_all_supported_types() -> None:
         ("san:vm-1-disk-0", "storage.cfg: san: its list of nodes does not include n3"),
         ("none:1/a.raw", "storage.cfg: none: there is no such storage"),
         *((name, "cannot be used") for name in ("local:1/../../x.raw", "local:1/a.raw.copy", "local:1/a.vmdk")),
-        *((name, "cannot be used") for name in ("local:1/base-1-disk-0.qcow2/2/a.qcow2", "local-lvm:root")),
+        *((name, "cannot be used") for name in ("local:1/../2/a.qcow2", "local-lvm:root")),
     ],
 )
 def test_a_volume_that_cannot_work_is_named(volume: str, reason: str) -> None:

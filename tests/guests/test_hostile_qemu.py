@@ -184,7 +184,7 @@ def test_the_shutdown_of_the_host_survives_any_answer(tmp_path: Path, answer: by
         listener.setblocking(True)
         threading.Thread(target=serve, daemon=True).start()
         folder = os.open(tmp_path, os.O_PATH)
-        assert starter._execute(Path(f"/proc/self/fd/{folder}"), "query-status") == {}
+        assert starter.execute_once(Path(f"/proc/self/fd/{folder}"), "query-status") == {}
         os.close(folder)
 
 

@@ -14,8 +14,7 @@ import pytest
 
 from clusterd.client import Failed, UsageError
 from clusterd.host.children import NOBODY
-from guests.admin import image_import
-from guests.qemu import images
+from guests.qemu import image_import, images
 from guests.qemu.images import ImageFile, NeedsOtherFile
 from guests.qemu.launcher import Launcher
 from guests.qemu.paths import HostPaths

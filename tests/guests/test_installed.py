@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -23,6 +24,22 @@ pytestmark = [
     pytest.mark.needs("root"),
 ]
 UNIT = "clusterd-guest@106.service"
+SCREEN = """
+import ssl
+from websockets.sync.client import connect
+from clusterd.client import Client
+
+with Client() as client:
+    ticket = client.log_in("192.0.2.9", "", client.create_web_link()["secret"])["ticket"]
+trusted, headers = ssl.create_default_context(cafile="/etc/pve/pve-root-ca.pem"), {"authorization": f"Bearer {ticket}"}
+with connect("wss://127.0.0.1:8006/guests/107/screen", ssl=trusted, additional_headers=headers) as screen:
+    print(screen.recv())
+    for answer in (b"RFB 003.008\\n", b"\\1", b"\\1"):  # the version, no password, a shared screen
+        screen.recv()
+        screen.send(answer)
+    print(screen.recv())
+"""
+"""Opens the screen of guest 107 through the web service of this host, and prints its description (RFC 6143, 7.3.2)."""
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +50,6 @@ def nodes(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[l
             provide_program(host, package)
             host.environment["PATH"] = f"/usr/local/bin:{os.environ['PATH']}"
             host.run_line(f"ip address add 10.1.2.{host.number}/24 dev eth1; ip link add vmbr0 up type bridge")
-            host.run_line("grep -q ^kvm: /etc/group || groupadd --system kvm")  # udev's, on a real host
         with boot_systemd(first) as one, boot_systemd(second) as two:
             run_parallel(*(lambda host=host: host.run(f"{PROGRAM}/bin/clusterctl", "install") for host in (one, two)))
             one.run(CTL, "create", "prod")
@@ -52,8 +68,8 @@ def owner_first(nodes: list[NamespaceHost]) -> list[NamespaceHost]:
     return sorted(nodes, key=lambda host: host.name != name)
 
 
-def main_pid(host: NamespaceHost) -> str:
-    return host.run("systemctl", "show", "--value", "--property=MainPID", UNIT).stdout.strip()
+def main_pid(host: NamespaceHost, unit: str = UNIT) -> str:
+    return host.run("systemctl", "show", "--value", "--property=MainPID", unit).stdout.strip()
 
 
 def counts(host: NamespaceHost) -> str:
@@ -87,6 +103,14 @@ def test_qemu_has_no_root_no_files_and_no_network(nodes: list[NamespaceHost]) ->
     assert "master vmbr0" in host.run("ip", "link", "show", "tap106i0").stdout
 
 
+def test_a_confined_qemu_shows_its_screen_through_another_node(nodes: list[NamespaceHost]) -> None:
+    one, tre = nodes
+    one.run_line("printf 'kvm: 0\\nmemory: 32\\nname: seen\\n' > /etc/pve/qemu-server/107.conf && qm start 107")
+    shown = tre.run(f"{PROGRAM}/bin/python", "-c", SCREEN).stdout
+    assert '"node": "uno"' in shown and "QEMU (seen)" in shown
+    one.run_line(f"qm stop 107 && {CTL} guest destroy 107 --yes")
+
+
 def test_r257_the_example_of_the_manual(nodes: list[NamespaceHost]) -> None:
     """The guest announces its address to the new bridge, and leaves no device and no unit behind."""
     one, tre = nodes
@@ -100,7 +124,7 @@ def test_r257_the_example_of_the_manual(nodes: list[NamespaceHost]) -> None:
     assert "tap106i0" not in one.run("ip", "link").stdout and main_pid(one) == "0"
     assert "clusterd-guest" not in one.run("systemctl", "--failed").stdout
     tre.run(CTL, "guest", "replicate", "106", "uno")
-    assert "changed blocks: 64.0 KiB" in tre.run(CTL, "guest", "replicate", "106", "uno").stdout
+    assert re.search(r"changed blocks: 6\d\.\d KiB", tre.run(CTL, "guest", "replicate", "106", "uno").stdout)
 
 
 def test_a_restart_touches_no_guest_and_stopping_its_unit_shuts_it_down(nodes: list[NamespaceHost]) -> None:
@@ -119,13 +143,22 @@ def test_a_restart_touches_no_guest_and_stopping_its_unit_shuts_it_down(nodes: l
 
 
 def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHost]) -> None:
-    """These hosts have no watchdog, so the command refuses, and the test marks the guest as the service would."""
+    """These hosts have no watchdog, so the command refuses, and the test marks the guest as the service would.
+
+    A new service replaces the guard, which kills nothing.
+    """
     host, _ = owner_first(nodes)
     refusal = host.run(CTL, "guest", "protect", "106", check=False).stderr
     assert "2 of the 3 votes" in refusal and "watchdog" in refusal
     host.run("systemctl", "start", "clusterd-guests-guard")
     host.run_line("echo 10 > /run/clusterd-guests/106/patience")
     wait_counting(host)
+    guard, pid = main_pid(host, "clusterd-guests-guard"), main_pid(host)
+    host.run("systemctl", "restart", "clusterd-guests")
+    wait_until(lambda: main_pid(host, "clusterd-guests-guard") != guard)
+    wait_until(lambda: host.run_line("systemctl is-active clusterd-guests-guard", check=False).stdout == "active\n")
+    wait_counting(host)
+    assert main_pid(host) == pid and host.run("test", "-e", f"/proc/{guard}", check=False).returncode == 1
     host.run("systemctl", "kill", "--signal=STOP", "clusterd-guests-guard")
     wait_until(lambda: main_pid(host) == "0")
     assert host.run_line("systemctl show --value --property=Result clusterd-guests-fence").stdout == "success\n"

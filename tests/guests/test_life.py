@@ -58,6 +58,21 @@ def test_r173_the_console_follows_a_guest_and_passes_keys(site: Site) -> None:
     assert shown == site.counts(vmid)[shown[0] - 1 :]
 
 
+def test_the_console_outlasts_restarts_and_shows_every_count_once(site: Site) -> None:
+    vmid = site.start_guest()
+    command = [sys.executable, "-m", "clusterd.cli", "--socket", site.cluster.lab.socket(1), "guest", "console"]
+    with subprocess.Popen([*command, str(vmid)], cwd=ROOT, stdin=-1, stdout=-1, stderr=-1) as console:
+        assert b"on n1" in console.stderr.readline()
+        site.stop_service(1)
+        assert b"waiting" in console.stderr.readline()
+        site.cluster.kill(1)
+        site.boot(1)
+        assert b"on n1" in console.stderr.readline()
+        output = console.communicate(b"q", timeout=20)[0]
+    shown = list(map(int, output.split()[1:]))
+    assert (console.returncode, shown) == (0, site.counts(vmid)[shown[0] - 1 :])
+
+
 def test_a_guest_runs_on_while_its_service_and_its_daemon_restart(site: Site) -> None:
     vmid = site.start_guest()
     process = site.qemu(vmid, 1)
@@ -158,14 +173,14 @@ def test_the_hardware_of_proxmox_files_boots_and_migrates(site: Site, keys: dict
     vmid = site.add_guest(**{key: value for key, value in keys.items() if key != "bus"})
     path = guest_path("n1", vmid)
     site.put(path, site.read(path).replace("ide0:", f"{keys['bus']}:").replace(".raw", ".raw,iothread=1"))
-    assert site.run("start", vmid)["warnings"] == [f"not applied: iothread of {keys['bus']}"]
+    assert site.run("start", vmid)["warnings"] == ["not applied: iothread of sata0"] * (keys["bus"] == "sata0")
     site.wait_counting(vmid)
     site.run("migrate", vmid, "n2", "--online")
     site.check_runs_only_on(vmid, 2)
 
 
 def test_a_file_that_cannot_work_is_refused_with_its_key(site: Site) -> None:
-    assert "hostpci0: this key is not supported" in site.attempt("start", site.add_guest(hostpci0="01:00")).fails(2)
+    assert "hostpci0: passthrough is not supported" in site.attempt("start", site.add_guest(hostpci0="01:00")).fails(2)
     assert "machine: this host's QEMU lacks" in site.attempt("start", site.add_guest(machine="pc-q35-99.0")).fails(2)
     assert "no-such-cpu" in site.attempt("start", site.add_guest(cpu="no-such-cpu")).fails(1)
     assert "lock: backup" in site.attempt("start", site.add_guest(lock="backup")).fails(6)
@@ -222,6 +237,7 @@ def test_qm_has_the_words_of_proxmox(site: Site) -> None:
     assert qm("create 106 --name web --memory 64 --scsi0 shared:1 --onboot 1")[0] == 0
     assert qm("list")[1].split() == ["VMID", "NAME", "STATUS", "MEM(MB)", "106", "web", "stopped", "64"]
     assert "onboot: 1\n" in qm("config 106")[1] and qm("status 106") == (0, "status: stopped\n")
+    site.put(guest_path("n1", 106), site.read(guest_path("n1", 106)) + "kvm: 0\n")  # this host may have none
     assert qm("migrate 106 n2 --with-local-disks")[0] == 0 and qm("list") == (0, "")
     assert qm("destroy 106")[0] == 0
     assert qm("start 106") == (255, "there is no guest 106 (run `clusterctl guest list`)\n")

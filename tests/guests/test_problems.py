@@ -44,7 +44,7 @@ def value(status: Any, node: str, data: bytes) -> Any:
 def test_guest_of_an_offline_node(storage: str, job: str, copies: dict[int, int], quorate: bool, fix: str):
     status = status_without_n3(quorate)
     tree = {"storage.cfg": STORAGES, "replication.cfg": job, GUEST: f"scsi0: {storage}:100/vm-100-disk-0.qcow2\n"}
-    files = {".vmlist": VMLIST} | {path: tree[path] for path in list_files(status, VMLIST)}
+    files = {".vmlist": VMLIST} | {path: tree[path] for path in list_files(status, VMLIST) if path in tree}
     reports = {"n1": Report(1, 1, {}, {}, []), "n2": Report(1, 1, {}, copies, [])}
     (found,) = find_problems(status, [value(status, node, one.encode()) for node, one in reports.items()], files)
     assert (found["code"], found["fix"]) == ("guests_offline", fix)
@@ -60,3 +60,11 @@ def test_code_and_time_of_a_reported_problem(trouble: Any, expected: tuple[str, 
     report = json.dumps({"time": 9, "memory": 1, "guests": {}, "copies": {}, "troubles": [trouble]}).encode()
     (found,) = find_problems(status, [value(status, "n1", report)], {".vmlist": "{}"})
     assert (found["code"], found["since"]) == expected
+
+
+def test_the_advice_names_what_a_node_with_the_disks_lacks():
+    status = status_without_n3()
+    files = {".vmlist": VMLIST, "storage.cfg": STORAGES, GUEST: "scsi0: nas:100/vm-100-disk-0.qcow2\n"}
+    report = Report(1, 1, {}, {}, [], unable={100: "swtpm is not installed"}).encode()
+    (found,) = find_problems(status, [value(status, "n1", report)], files)
+    assert found["fix"] == "Bring n3 back, or repair n1 for guest 100: swtpm is not installed"

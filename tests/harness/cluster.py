@@ -50,12 +50,21 @@ class Cluster:
 
     @classmethod
     def up(
-        cls, name: str, directory: Path, nodes: int = 3, links: int = 2, *settings: str, votes: Any = None
+        cls,
+        name: str,
+        directory: Path,
+        nodes: int = 3,
+        links: int = 2,
+        *settings: str,
+        votes: Any = None,
+        sites: str = "",
     ) -> Cluster:
         """Start a lab and wait until it is complete."""
         settings = ("system.sched_rr=no", *settings)
         until = deadline(40.0)
-        lab = actions.up(name, nodes, links, None, str(directory), votes, list(settings), until, no_progress())
+        lab = actions.up(
+            name, nodes, links, None, str(directory), votes, list(settings), until, no_progress(), sites=sites
+        )
         cluster = cls(name, lab)
         waiting.wait_until_complete(lab, until, no_progress())
         return cluster
@@ -132,7 +141,9 @@ class Cluster:
         waiting.wait_until_complete(self.lab, deadline(timeout), no_progress())
 
     def repair(self) -> Cluster:
-        """Undo everything that a test may have left: cuts, paused nodes and stopped nodes."""
+        """Undo everything that a test may have left: cuts, delays, paused nodes and stopped nodes."""
+        for delay in actions.status(self.lab)["delays"]:
+            self.delay(*(str(node or "arbiter") for node in delay["nodes"]), 0)
         actions.heal(self.lab, None, None, None, False)
         self.resume(*(node for node in self.lab.ids if process.read_state(self.lab.node_dir(node)).state == "paused"))
         self.start(*self.lab.ids)
@@ -169,6 +180,9 @@ class Cluster:
 
     def heal(self) -> None:
         actions.heal(self.lab, None, None, None, False)
+
+    def delay(self, first: str, second: str, milliseconds: float) -> None:
+        actions.delay(self.lab, first, second, milliseconds)
 
     def wait_equal(self, *nodes: int, timeout: float = PATIENCE) -> tuple[int, str]:
         """Wait until all these nodes have the same revision and digest, and return them."""
@@ -285,12 +299,14 @@ def labs(directory: Path) -> Iterator[Callable[..., Cluster]]:
         command, cwd=ROOT, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True
     )
 
-    def make(nodes: int = 3, *settings: str, links: int = 2, votes: list[int] | None = None) -> Cluster:
+    def make(
+        nodes: int = 3, *settings: str, links: int = 2, votes: list[int] | None = None, sites: str = ""
+    ) -> Cluster:
         name = f"live-{os.getpid()}-{next(_numbers)}"
         names.append(name)
         assert sweeper.stdin is not None
         os.write(sweeper.stdin.fileno(), f"{name}\n".encode())
-        return Cluster.up(name, directory / f"lab{len(names)}", nodes, links, *settings, votes=votes)
+        return Cluster.up(name, directory / f"lab{len(names)}", nodes, links, *settings, votes=votes, sites=sites)
 
     with sweeper:
         try:

@@ -103,6 +103,10 @@ class NamespaceHost:
         self.run("ip", "addr", "add", f"{self.address(network)}/24", "dev", inside)
         self.run("ip", "link", "set", inside, "up")
 
+    def cable(self, network: int = 0) -> str:
+        """Return the interface at the other end of this host's cable."""
+        return self._cables[network]
+
     def unplug(self, network: int) -> None:
         """Disconnect this host from a network."""
         ip("link", "set", self._cables[network], "down")

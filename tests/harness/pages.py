@@ -31,6 +31,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, BrowserContext, ConsoleMessage, Page, expect, sync_playwright
 
+from clusterd.web import assets
 from clusterd.web.callers import COOKIE
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import PATIENCE
@@ -43,6 +44,7 @@ FLAGS = (
 )
 PHONE = {"viewport": {"width": 390, "height": 844}, "has_touch": True, "is_mobile": True}
 """Options of `Pages.open` for a phone."""
+needs_assets = pytest.mark.skipif(not assets.FOLDER.exists(), reason="needs noVNC and xterm.js: run `make assets`")
 
 OPENING = 60.0
 """Seconds to wait for a page. The first one starts the web service, whose processor others may be using."""
@@ -139,6 +141,16 @@ class Pages:
 
     def _cookie(self, node: int) -> dict[str, Any]:
         return {"url": self.address("/", node), "secure": True, "httpOnly": True, "sameSite": "Strict"}
+
+
+def paste(page: Page, text: str) -> None:
+    """Paste a text into the element that has the focus."""
+    script = """(text) => {
+      const clipboardData = new DataTransfer();
+      clipboardData.setData("text", text);
+      document.activeElement.dispatchEvent(new ClipboardEvent("paste", {clipboardData, bubbles: true}));
+    }"""
+    page.evaluate(script, text)
 
 
 def accessibility_faults(page: Page) -> list[str]:

@@ -30,6 +30,7 @@ def _has_udp_offload() -> bool:
 HARDWARE: dict[str, Callable[[], bool]] = {
     "UDP offload": _has_udp_offload,
     "FUSE": Path("/dev/fuse").exists,
+    "tap devices": Path("/dev/net/tun").exists,
     "loop devices": Path("/dev/loop-control").exists,
 }
 """Devices and features of the kernel that no package can provide."""

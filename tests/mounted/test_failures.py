@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -122,3 +123,20 @@ def write_new(name: str) -> Call:
         write_all(name, MIB)(directory)
 
     return write
+
+
+def test_a_mount_continues_in_a_new_program_without_systemd(nodes: Nodes) -> None:
+    """After SIGHUP, an open file keeps its version and its unsaved writes. A SIGTERM right afterwards unmounts."""
+    mount, path = nodes.mounts[1], nodes[1] / "handed"
+    path.write_bytes(b"old")
+    with path.open("rb", buffering=0) as reader, (nodes[1] / "unsaved").open("wb", buffering=0) as writer:
+        path.write_bytes(b"new")
+        writer.write(b"kept")
+        os.kill(mount.pid, signal.SIGHUP)
+        wait_until(lambda: path.read_bytes() == b"new" and "took over the mount" in mount.log.read_text())
+        assert reader.read() == b"old"
+    wait_for_file(nodes[2] / "unsaved", b"kept")
+    os.kill(mount.pid, signal.SIGHUP)
+    wait_until(lambda: mount.log.read_text().count("handing over") == 2)
+    mount.stop()
+    assert list(nodes[1].iterdir()) == []

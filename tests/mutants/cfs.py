@@ -213,7 +213,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "barrier-answered-at-once",
         REPLICA,
-        "        self._pending.reads.add(token, now)\n",
+        "        self._pending.add_read(token, now)\n",
         "        self._events.append(ReadReady(token))\n",
         "S2",
         "A linearizable read is answered from this node's copy without contacting other members.",

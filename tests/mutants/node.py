@@ -227,8 +227,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "promise-by-own-numbers",
         "clusterd/node/tolerance.py",
-        "_Failures(node.votequorum.forecast(numbers), store, arbiter, yielding).tolerance()",
-        "_Failures(node.votequorum.forecast({}), store, arbiter, yielding).tolerance()",
+        "_Failures(node.votequorum.forecast(numbers), store, arbiter, yielding).tolerance(sites)",
+        "_Failures(node.votequorum.forecast({}), store, arbiter, yielding).tolerance(sites)",
         "T1",
         "The prediction assumes that all members expect the same votes.",
         harness="story:test_a_member_that_needs_more_votes_than_the_others_counts",

@@ -20,7 +20,22 @@ from tests.mutants.harness import PLANS
 from tests.mutants.mutant import FIRST, DoesNotApply, Mutant, apply, patched
 
 KNOWN = Path(__file__).with_name("known.txt")
-TABLES = ("transport", "quorum", "arbiter", "half", "giving_way", "cfs", "node", "mount")
+TABLES = (
+    "transport",
+    "quorum",
+    "arbiter",
+    "half",
+    "giving_way",
+    "shutdown",
+    "sleep",
+    "restarts",
+    "timeouts",
+    "cfs",
+    "node",
+    "sites",
+    "mount",
+    "guests",
+)
 WORKERS = 2
 # imported before the process of each mutant is forked; none of it belongs to the product
 HEAVY = ("pydantic", "structlog", "msgpack", "cryptography.hazmat.primitives.ciphers.aead", "uvloop", "sqlite3")

@@ -61,7 +61,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "token-of-another-turn",
         RING,
-        "            or (token.token_seq - 1 - self.index) % count  # another member's turn\n",
+        "            or (token.token_seq - 1 - self.turn) % count  # another member's turn\n",
         "",
         ("E1", "E2", "E3", "E7", "E9", "E10", "L1", "no exception"),
         "A token copied to a member whose turn it is not is accepted, so there are two.",
@@ -162,8 +162,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "excluded-one-lease-too-early",
         EXCLUSION,
-        "            when = max(when, at + exclusion)\n",
-        "            when = max(when, at + exclusion / 5)\n",
+        "        return max(waits) + exclusion if",
+        "        return max(waits) + exclusion / 5 if",
         "Q4",
         "A ring without a node is installed while that node's verdict is still valid.",
     ),
@@ -320,7 +320,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "goodbye-is-not-heard",
         EXCLUSION,
-        "            if view is not None and view.left and known:\n                continue\n",
+        "        if view is not None and view.left and known:\n            return True\n",
         "",
         "L2",
         "A node that left cleanly is waited for as if it had failed.",

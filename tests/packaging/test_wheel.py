@@ -48,8 +48,9 @@ def test_the_wheel_has_the_files_of_the_web_interface(tmp_path: Path) -> None:
     link_data(copy)
     held = ZipFile(pack(copy, tmp_path / "dist")).namelist()
     for folder in ("templates", "static"):
-        files = {f"clusterd/web/{folder}/{file.name}" for file in (ROOT / "clusterd/web" / folder).iterdir()}
+        files = {str(file.relative_to(ROOT)) for file in (ROOT / "clusterd/web" / folder).rglob("*") if file.is_file()}
         assert files and files <= set(held)
+    assert any(name.endswith("/novnc/core/rfb.js") for name in held), "run `make assets`"
 
 
 def test_the_wheel_requires_all_runtime_packages() -> None:

@@ -35,20 +35,23 @@ KINDS = {
 ELSEWHERE = "wrong-elsewhere"
 # Several nodes are added and removed in one change, and the network splits while it is being agreed on.
 RESHAPE = "reshape"
+# A node gets another site, or none (tests/sim/sites.py).
+SITE = "site"
 # These leave votes, keys and members of every component unchanged, whatever options decide which one is quorate.
 HARMLESS = ("priority", "token", "two-changes", "wrong", "stale", "cancel-wait", ELSEWHERE)
 # Overrides by an operator. Afterwards Q1 is not guaranteed, and two components may both change the cluster.
 OVERRIDES = ("set-expected", "set-votes")
 # These change the votes needed, or the votes of nodes.
-MOVING = ("votes", "expected", "add", "remove", "rejoin", RESHAPE, *OVERRIDES)
+MOVING = ("votes", "expected", "add", "remove", "rejoin", "sleep", RESHAPE, *OVERRIDES)
 # These change the list of nodes.
 MEMBERS = ("add", "remove", "rejoin", RESHAPE)
 # These change the data nodes or their votes. Excluded if a disk is lost too, or power with data in memory (S1).
 DATA = ("votes", "remove", "rejoin", RESHAPE)
+SLEEPING = 0.15  # share of the runs in which nodes sleep, if their options and faults allow it
 # After two of these, a node that was absent could not find the others any more.
 ONCE = (("address", "link-add", "link-remove"),)
 # Over many runs each of these must happen: a change that is done or, if a member must refuse it, refused.
-COME_TO_BE = (*(kind for kind in KINDS if kind not in ("rejoin", "two-rotations", "wrong", "stale")), RESHAPE)
+COME_TO_BE = (*(kind for kind in KINDS if kind not in ("rejoin", "two-rotations", "wrong", "stale")), RESHAPE, SITE)
 MUST_NOT = ("wrong", "stale", ELSEWHERE)
 NUMBER = 900  # number of the partition that belongs to RESHAPE among the faults of its seed
 SPARES = 2  # machines outside the cluster that can be added
@@ -89,7 +92,7 @@ def draw(
     else:
         kinds = {kind: often for kind, often in kinds.items() if kind not in OVERRIDES}
     forgetful = settings.durability == "memory" and "power" in faults
-    if faults & {"blank", "rot", "rollback", "snapshot"} or forgetful:
+    if _loses_data(settings, faults):
         kinds = {kind: often for kind, often in kinds.items() if kind not in DATA}
     if forgetful:  # only the initial nodes lose power, so an added one would have the only good store
         kinds = {kind: often for kind, often in kinds.items() if kind != "add"}
@@ -102,6 +105,33 @@ def draw(
         crash = random.choice((0.0005, 0.002, 0.005, 0.02, 0.1)) if random.random() < 0.2 else 0.0
         actions.append(Action(kind, random.uniform(first, last - 1.5), crash))
     return tuple(sorted(actions, key=lambda action: action.at))
+
+
+def _loses_data(settings: Settings, faults: frozenset[str]) -> bool:
+    forgetful = settings.durability == "memory" and "power" in faults
+    return forgetful or bool(faults & {"blank", "rot", "rollback", "snapshot"})
+
+
+def sleeps(
+    random: Random, settings: Settings, faults: frozenset[str], done: tuple[Action, ...], first: float, last: float
+) -> tuple[Action, ...]:
+    """Return, in some runs, requests to put nodes to sleep and to wake them (tests/sim/sleep.py).
+
+    Some come at the same moment, and some are interrupted by a power failure. done: the other actions.
+    """
+    overridden = any(action.kind in OVERRIDES for action in done)
+    is_possible = allows_one_component(settings) and not settings.quorum.auto_tie_breaker and not overridden
+    if not is_possible or not 1 < len(settings.quorum.votes) < 10 or _loses_data(settings, faults):
+        return ()
+    if random.random() >= SLEEPING:
+        return ()
+    actions, at = list[Action](), random.uniform(first - 0.5, first + 1.0)
+    while at < last - 1.5:
+        kind = "sleep" if not actions or random.random() < 0.65 else "wake"
+        crash = random.choice((0.002, 0.02, 0.15, 0.3, 2.1, 2.2)) if random.random() < 0.2 else 0.0
+        actions.append(Action(kind, at, crash if at + crash < last - 1.0 else 0.0))
+        at += random.choice((0.0, 0.001, 0.1, 0.5, 1.0, 2.5, 3.0))
+    return tuple(actions)
 
 
 def mistakes(random: Random, done: tuple[Action, ...], nodes: int, first: float, last: float) -> tuple[Action, ...]:

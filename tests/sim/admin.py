@@ -13,6 +13,7 @@ from random import Random
 
 from cfs.tree.operations import ID_BYTES, Kind, Operation
 from clusterd.config import device_section
+from clusterd.config.amend import Edit
 from clusterd.config.draft import ConfigDraft
 from clusterd.node.node import Node
 from clusterd.paths import CONFIGURATION
@@ -60,6 +61,7 @@ class Administrator:
         self._switched_on: set[NodeId] = set()
         self.recorder = ChangeRecorder(clock, hosts, recipe, log, self._start_added)
         self.started = 0
+        self.more: dict[str, Callable[[SimulatedHost], None]] = {}  # actions that other classes carry out
 
     def schedule(self, planned: tuple[Action, ...]) -> None:
         for action in planned:
@@ -136,6 +138,8 @@ class Administrator:
         self._log(f"administrator at node {host.me}: {action.kind}")
         draft, what = self._draft(host), action.kind
         match what:
+            case _ if what in self.more:
+                self.more[what](host)
             case "rotate":
                 self.rotate(host)
             case "two-rotations":
@@ -395,6 +399,14 @@ class Administrator:
         host.do(act)
         return change
 
+    def apply(
+        self, host: SimulatedHost, what: str, edit: Edit, then: Callable[[], None] | None = None
+    ) -> Change | None:
+        """Propose one of the product's own edits. Return None if it changes nothing."""
+        config = ConfigDraft(before := self._draft(host).text())
+        edit(config)
+        return None if config.text == before else self._propose(host, Draft(config.text, self._numbers), what, then)
+
     def change_nothing(self, host: SimulatedHost) -> Change:
         """Propose a new version of the same configuration."""
         return self._propose(host, self._draft(host), "nothing")
@@ -431,6 +443,13 @@ class Administrator:
         draft = self._draft(host)
         draft.nodes[node].set("quorum_votes", str(votes))
         return self._propose(host, draft, "votes")
+
+    def set_sites(self, host: SimulatedHost, sites: str) -> Change:
+        """Change the sites of all nodes. sites: a letter for each."""
+        draft = self._draft(host)
+        for section, site in zip(draft.nodes.values(), sites, strict=True):
+            section.set("site", site)
+        return self._propose(host, draft, actions.SITE)
 
     def add_node(self, host: SimulatedHost, node: NodeId) -> Change:
         """List `node` on `host`. Once the change is active, copy its files and start it."""

@@ -56,10 +56,11 @@ class SharedSetup:
             f"  node {{\n    nodeid: {node}\n    name: n{node}\n    quorum_votes: {plan.votes[node]}\n"
             f"    identity: {public_half(self._private[node]).hex()}\n"
             + "".join(f"    ring{link}_addr: {address_of(node, link)[0]}\n" for link in plan.links)
+            + plan.sites.line(node)
             + "  }"
             for node in plan.nodes
         )
-        return f"{plan.settings.text(plan.conditions.mtu, plan.confirm)}nodelist {{\n{nodes}\n}}\n"
+        return f"{plan.settings.text(plan.conditions.mtu, plan.confirm, bool(plan.quiet))}nodelist {{\n{nodes}\n}}\n"
 
     def text_of(self, files: dict[str, bytes]) -> bytes:
         """Return the configuration on a disk."""
@@ -100,7 +101,7 @@ class SharedSetup:
             return replace(loaded, foreign=()) if me in self.given else loaded
 
         def fresh(text: bytes) -> LoadedConfig:
-            config = load_config(text, who)
+            config = self.plan.sites.as_seen(load_config(text, who))
             foreign = tuple(ip for ip in config.transport.nodes[me].addresses.values() if ip not in self.host_ips(me))
             return LoadedConfig(config, resolve_nodes(config.transport, {}), foreign)
 
@@ -130,6 +131,7 @@ class SharedSetup:
             alone,
         )
         node.key_rotation.retire_after = self.plan.retire_after
+        node.timeouts.policy.quiet = self.plan.quiet or node.timeouts.policy.quiet
         return node, keyring
 
     @staticmethod

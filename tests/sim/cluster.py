@@ -16,6 +16,7 @@ from tests.sim.clock import Clock
 from tests.sim.fault_plan import ATTACKS, DISK_LOSSES, STRANGERS
 from tests.sim.faults import Faults
 from tests.sim.groups import Processes
+from tests.sim.guests.load import Guests
 from tests.sim.history import History, Violation
 from tests.sim.host import SimulatedHost
 from tests.sim.hypervisor import Hypervisor
@@ -26,6 +27,7 @@ from tests.sim.mounts import Mounts
 from tests.sim.network import Address, Conditions, Network, PathKey
 from tests.sim.other_cluster import OtherCluster
 from tests.sim.plan import Plan
+from tests.sim.sleep import Sleepers
 from tests.sim.trace import Trace
 from tests.sim.tree_load import TreeLoad
 from tests.sim.watchers import WATCHERS, Watcher
@@ -34,6 +36,7 @@ from tests.sim.world import World
 from transport.events import Delivery
 from transport.ids import NodeId
 
+CHOSEN_WITHIN = 2.5  # seconds after the end of a stall until the nodes have raised their timeouts
 TRIED = PREVIOUS_TURN + PRESENT_TURN + 2.0  # seconds after a window in which nodes that search for each other must meet
 
 
@@ -88,6 +91,10 @@ class Cluster:
         for node in (*plan.nodes, *plan.spares):
             self.hosts[node] = host = SimulatedHost(node, world)
             sockets[node] = host.socket
+        self.guests = Guests(plan, clock, self.hosts, self.workload, history, self.log)
+        self.sleepers = Sleepers(
+            clock, plan.random("sleep at work"), self.hosts, self.administrator, recipe, history, self.guests
+        )
         self.watchers = [Watcher(clock, random, sockets, history) for _ in range(WATCHERS)]
         world.watchers = [*self.watchers, self.mounts]
         links = links_of(recipe) if plan.actions else list(plan.links)
@@ -150,7 +157,8 @@ class Cluster:
         usual = self.plan.conditions
         link = key[2] % len(self.plan.links)
         mtu = self.plan.mtus[link] if self.plan.mtus else usual.mtu
-        return replace(usual, delay=usual.delay * self.plan.lengths[link], mtu=mtu)
+        delay = usual.delay * self.plan.lengths[link] + self.plan.sites.delay(key[0], key[1])
+        return replace(usual, delay=delay, mtu=mtu)
 
     # -- network callbacks -----------------------------------------------------------------------------------
 
@@ -187,7 +195,14 @@ class Cluster:
             self.administrator.equip(node)
             if self.administrator.may_start(node):
                 host.start()
+            host.hurry_leave()
         self.administrator.on_healed()
+
+    def adopt_timeouts(self) -> None:
+        """Measure the recovery by the longest token timeout that the cluster has chosen. Call this after `heal`."""
+        if self.plan.quiet:
+            self.clock.run(self.clock.now + CHOSEN_WITHIN)
+            self.plan = replace(self.plan, settings=replace(self.plan.settings, token=self.monitor.longest_token))
 
     def is_unconfirmed(self) -> bool:
         """Return True if a node of the cluster has an unconfirmed configuration, which may still be rolled back."""

@@ -7,6 +7,7 @@ from random import Random
 from tests.sim.build import MOVED
 from tests.sim.config_text import Draft
 from tests.sim.network import address_of
+from tests.sim.sites import NAMES
 from transport.ids import NodeId
 
 
@@ -33,6 +34,8 @@ def edit(what: str, draft: Draft, me: NodeId, token: float, random: Random) -> N
             draft.totem.set("token", str(round(usual * random.choice((0.75, 0.9, 1.0)))))
         case "priority":
             draft.interface(link).set("knet_link_priority", str(random.choice((0, 1, 2, 200))))
+        case "site":
+            draft.nodes[node].set("site", random.choice((*NAMES, None)))
         case "address":
             draft.nodes[node].set(f"ring{link}_addr", address_of(node + (MOVED << 8), link)[0])
         case "link-add":

@@ -69,14 +69,35 @@ SINGLE = (
     "bit flipped in memory",
     "operator overrides",
     "machines joined",
+    "restarted in turn",
+    "stood by",
+    "shut down",
+    "timeouts raised",
+    "timeouts lowered",
     "replayed from before a restart",
     "replayed from before a key rotation",
     "cookies requested",
     "runs with strangers as the only fault",
 )
+# What has happened to protected guests (tests/sim/guests/).
+GUESTS = (
+    "guests paused",
+    "guests killed",
+    "guests fenced",
+    "guests taken",
+    "guests taken despite a mark",
+    "guests marked",
+    "guests given up",
+    "guests spared",
+    "guests relaxed for a restart in turn",
+    "guests moved for maintenance",
+    "guests moved for sleep",
+    "guests brought back",
+    "guests shut down",
+)
 # Results of the administrator's changes. A node that is removed and added again counts as a removal.
 CHANGES = (*(f"{kind} done" for kind in actions.COME_TO_BE), *(f"{kind} refused" for kind in actions.MUST_NOT))
-EFFECTS = (*PACKETS, *FAULTS, *SINGLE, *CHANGES)
+EFFECTS = (*PACKETS, *FAULTS, *SINGLE, *GUESTS, *CHANGES)
 
 
 def missing(total: Callable[[str], float], runs: int) -> list[str]:

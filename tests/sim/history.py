@@ -52,7 +52,8 @@ class Call:
     process:  number of the process that answered (or would have).
     attempts: includes retries with the same id. Once one of them is unknown, only ACKED or FAILED resolves it.
     code:     the result's name for FAILED.
-    asked:    start of the last attempt.
+    sent_at:  start of the last attempt.
+    token:    the node's token timeout when it received that attempt.
     epoch:    of the primary that answered.
     """
 
@@ -73,6 +74,7 @@ class Call:
     attempts: int = 1
     doubtful: bool = False
     sent_at: float = 0.0
+    token: float = 0.0
     epoch: RingId = NO_RING
 
     @property
@@ -227,6 +229,16 @@ class Applied(NamedTuple):
 
 
 @dataclass(slots=True)
+class GuestRun:
+    """A guest in one QEMU process, from its first instruction until that process has exited."""
+
+    vmid: int
+    node: NodeId
+    started: float
+    ended: float = inf
+
+
+@dataclass(slots=True)
 class FinalStore:
     """A node's store after recovery.
 
@@ -244,6 +256,22 @@ class FinalStore:
     discarded: frozenset[bytes] = frozenset()
     epoch: RingId = NO_RING
     index: int = 0
+
+
+@dataclass(slots=True)
+class PlannedWork:
+    """A period in which nodes were restarted without any fault, and what the clients on the other nodes noticed.
+
+    nodes:   the nodes that kept running.
+    writes:  the writes of their clients.
+    revoked: those of them that lost their lease.
+    """
+
+    nodes: tuple[NodeId, ...]
+    began: float
+    ended: float = inf
+    writes: list[Call] = field(default_factory=list)
+    revoked: list[NodeId] = field(default_factory=list)
 
 
 @dataclass(slots=True)
@@ -282,12 +310,14 @@ class History:
     in_memory: bool = False
     power_losses: list[float] = field(default_factory=list)
     disk_losses: list[tuple[float, NodeId]] = field(default_factory=list)
+    guest_runs: list[GuestRun] = field(default_factory=list)
     old_copies: list[tuple[float, NodeId]] = field(default_factory=list)
     pauses: list[tuple[NodeId, float, float]] = field(default_factory=list)
     recoveries: list[float] = field(default_factory=list)
     opened_late: list[float] = field(default_factory=list)
     held_down: list[float] = field(default_factory=list)
     pasts: list[RestoredProcess] = field(default_factory=list)
+    planned: list[PlannedWork] = field(default_factory=list)
 
     @property
     def removed(self) -> frozenset[NodeId]:

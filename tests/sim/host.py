@@ -13,7 +13,8 @@ from dataclasses import fields
 
 from cfs.events import Outcome, ReadFailed, ReadReady, StatusChanged, TreeChanged, TreeReplaced
 from cfs.log.disk_requests import AppendLog, Checkpoint, MarkCommit, ProbeDisk, ReplaceStore, TruncateTail
-from clusterd.node.events import LeaseUpdate
+from clusterd.config.version import version_of
+from clusterd.node.events import LeaseUpdate, PowerOff
 from clusterd.node.node import Node
 from clusterd.reconfig.active_config import ConfigApplied, KeysChanged, SelfRemoved
 from clusterd.reconfig.events import AddressesChanged
@@ -22,7 +23,7 @@ from quorum.device.client_events import Connect, Disconnect, RunHeuristics, Send
 from quorum.events import SavedState, SaveState, Verdict
 from tests.sim.arbiter.shell import DeviceShell
 from tests.sim.aspects import aspect
-from tests.sim.build import QUORUM_FILE
+from tests.sim.build import CONFIG, QUORUM_FILE
 from tests.sim.generation import Generation
 from tests.sim.history import Applied, Configured, EventReported, Process, VerdictReported
 from tests.sim.inbox import Inbox
@@ -32,7 +33,7 @@ from tests.sim.network import Address, address_of
 from tests.sim.restored import RestoredNode
 from tests.sim.small_files import NoFiles, SmallFiles
 from tests.sim.storage import Storage, operation_id
-from tests.sim.tap import check_claims, tap
+from tests.sim.tap import check_claims, tap, tap_former_version
 from tests.sim.trace import NodeLog
 from tests.sim.world import World
 from tests.transport.totem import evs
@@ -64,6 +65,11 @@ class SimulatedHost:
         chance = world.recipe.plan.random(f"device of {me}")
         self.device = DeviceShell(me, world.arbiter, world.clock, chance, self.now, self.do)
         self.on_start: Callable[[Node], None] | None = None  # called with each process before it starts
+        self.listeners: list[Callable[[SimulatedHost, Node, object], None]] = []  # called with each event
+        self._boots = 0
+        self.powers_off = True  # False: the machine ignores its daemon's request to do so
+        self.on_verdict: Callable[[], None] | None = None
+        self.on_kill: Callable[[bool], None] | None = None  # called with True if the whole machine stops
         self.configured: ConfigurationChange | None = None  # the last one installed
         self.socket = LocalSocket(self, world)
         self.node: Node | None = None
@@ -74,8 +80,12 @@ class SimulatedHost:
         self.paused = False
         self.paused_for = 0.0
         self.woke_at = 0.0
+        self.powered_off_at: float | None = None  # when the last process asked to power its host off
+        self.stays_on = False  # the host hangs while it powers off, so its daemon keeps running
         self._paused_at = 0.0
         self._leaving = False
+        self._starts_again = False  # as soon as the process that is leaving has exited
+        self._is_hurried = False  # that process may not stand by
         self._gone: set[LinkId] = set()  # links whose address this machine currently lacks
         self._waiting: list[Callable[[], None]] = []  # actions for when the process resumes
         self._due: float | None = None  # the timer that is set, in true time
@@ -90,6 +100,11 @@ class SimulatedHost:
     def up(self) -> bool:
         return self.node is not None
 
+    @property
+    def boot(self) -> str:
+        """The id of the machine's current boot, or of its next one while it is off."""
+        return f"{self._boots:08x}"
+
     def can_connect(self) -> bool:
         """Return True if the process accepts requests of local clients."""
         return self.node is not None and not self.paused and not self._leaving
@@ -100,13 +115,18 @@ class SimulatedHost:
         return self.restored is not None
 
     def start(self, alone: bool = False) -> None:
-        """Start the daemon. alone: as `clusterd --local`, without a socket, and only the store is written to disk."""
+        """Start the daemon. alone: as `clusterd --local`, without a socket, and only the store is written to disk.
+
+        If the daemon is still leaving, the next one starts once it has exited.
+        """
         if self.node is not None:
+            self._starts_again = self._leaving and not alone
             return
         self.end_restored()
         world = self._world
         self.process_number += 1
-        self.paused = self._leaving = False
+        self.powered_off_at = None
+        self.paused = self._leaving = self._starts_again = self._is_hurried = False
         self.time.start_input()
         self._input_clock = InputClock(self.time.read, self.time.wall, self._on_clock_jump)
         self.log = log = NodeLog(world.trace, self.me, lambda: world.clock.now)
@@ -123,6 +143,8 @@ class SimulatedHost:
         world.history.processes.append(self.process)
         world.trace.line(world.clock.now, self.me, f"process {self.process_number} starts")
         tap(node, self.me, self.process, world.clock, world.trace)
+        if former := world.recipe.plan.sites.former:
+            tap_former_version(node, self.me, former)
         if self.on_start is not None:
             self.on_start(node)
         if not world.history.in_memory:
@@ -130,7 +152,7 @@ class SimulatedHost:
         kept = b"0 0" if alone else self.storage.files.get(QUORUM_FILE, b"0 0")
         highest, newcomer = map(int, kept.split())
         world.verdicts.follow(self.me, node.votequorum, node.active_config.config.quorum, SavedState(highest, newcomer))
-        self.node = node
+        self.node, node.sleep.boot = node, self.boot
         self._bind(node)
         world.recorder.on_process_start(self, node)
         node.start(self.now())
@@ -147,6 +169,8 @@ class SimulatedHost:
     def kill(self, power: bool = False) -> None:
         """Kill the process with SIGKILL or, with `power`, by a power failure, which loses everything that is not on
         disk."""
+        if self.on_kill is not None:
+            self.on_kill(power)
         self.end_restored()
         if self.node is not None:
             self.end_process("killed", power)
@@ -155,15 +179,25 @@ class SimulatedHost:
     def leave(self) -> None:
         """Stop the process with SIGTERM: it leaves cleanly, then exits."""
         if self.node is not None and not self.paused:
-            self._leaving = True
+            self._leaving, self._starts_again = True, False
             if self.process is not None and self.process.leaving is None:
                 self.process.leaving = self._world.clock.now
             self.node.leave(self.now())
             self._after()
 
+    def hurry_leave(self) -> None:
+        """Let a process that is leaving exit as soon as it has left the ring, without standing by for the others."""
+        if self.node is not None and self._leaving:
+            self._is_hurried = True
+            self._after()
+
     def _leave_after_removal(self, life: int) -> None:
         if life == self.process_number:
             self.leave()
+
+    def _power_off(self, life: int) -> None:
+        if life == self.process_number and self.powers_off:
+            self.do(lambda _: self.leave())
 
     def pause(self) -> None:
         if self.node is not None and not self.paused:
@@ -241,6 +275,7 @@ class SimulatedHost:
             self._record_pause()
         self._add_stats(self.node)
         self.did[how] += 1
+        self._boots += power or self.powered_off_at is not None
         self.process.ended = now
         self.process.ring.events.append(evs.Crash())
         self.process.left = how == "left"
@@ -365,6 +400,8 @@ class SimulatedHost:
             return
         if self.node is not None:
             self._files.on_written(file)
+            if file.name == CONFIG:
+                self.node.sleep.on_config_saved(version_of(file.value))
         if file.receipt:
             self.do(lambda node: node.on_file_written(file.receipt, self.now()))
         if self.node is not None and not self.storage.is_writing():
@@ -421,9 +458,11 @@ class SimulatedHost:
             self._on_event(event)
             if self.node is not node:
                 return
-        if self._leaving and node.left:
+        if self._leaving and (node.left or (self._is_hurried and node.endpoint.srp.left)):
             self.end_process("left")
             self._files.close()
+            if self._starts_again:
+                self._clock.after(0.0, self.start)
             return
         self._arm()
 
@@ -446,6 +485,8 @@ class SimulatedHost:
         self._world.processes.on_event(self.me, event)
         if self.node is not None:
             self._world.recorder.on_event(self, self.node, event)
+            for listener in self.listeners:
+                listener(self, self.node, event)
         match event:
             case AppendLog() | ReplaceStore() | TruncateTail() | Checkpoint() | MarkCommit() | ProbeDisk():
                 self.storage.request(event)
@@ -460,6 +501,9 @@ class SimulatedHost:
                     self._bind(self.node)
             case SelfRemoved():
                 self._world.clock.after(0.0, self._leave_after_removal, self.process_number)
+            case PowerOff() if not self.stays_on:
+                self.powered_off_at = now
+                self._world.clock.after(0.0, self._power_off, self.process_number)
             case ConfigurationChange():
                 self.process.events.append(Configured(now, event))
                 self.configured = event
@@ -470,6 +514,8 @@ class SimulatedHost:
                 self.process.events.append(VerdictReported(now, event))
                 self._world.trace.line(now, self.me, f"quorate {event.quorate} in {event.ring_id} {event.members}")
                 self._world.on_verdict_change()
+                if self.on_verdict is not None:
+                    self.on_verdict()
             case Outcome():
                 self.socket.on_outcome(event)
             case ReadReady():

@@ -58,6 +58,8 @@ class Hypervisor:
         if host.node is not None:
             host.end_process("put back", power=True)
         host.time.restore(snapshot.reading)
+        if host.on_kill is not None:
+            host.on_kill(True)  # no timer helps against guests that return with the memory, so they do not
         memory = snapshot.memory if now - snapshot.at >= LEAST else None
         knowing = [(other, life) for other, life in others if memory is not None and knows_more(life, memory.node)]
         if memory is not None and knowing:

@@ -14,11 +14,15 @@ from tests.sim.checkers import (
     evs,
     exactly_once,
     groups,
+    guests,
     linearizability,
     mounts,
     one_component,
     pauses,
+    planned_work,
     replay,
+    routes,
+    sleep,
     stable_rings,
     store,
     verdict_order,
@@ -99,7 +103,11 @@ class Judge:
         if timely:
             self._check_quiet_periods()
         self._check_verdicts()
+        judged.update(sleep.check(cluster.sleepers.fell_asleep, cluster.sleepers.woke))
+        judged[planned_work.NAME] = planned_work.check(history)
+        judged[routes.NAME] = self._check_routes()
         judged.update(store.check(history))
+        judged["V1"] = guests.check(history)
         judged["voter set"] = voter_set.check(history)
         judged["watch"] = self._watched = watches.check(history)
         judged["once"] = exactly_once.check(history)
@@ -122,6 +130,19 @@ class Judge:
         """Add the number of checks made during the run."""
         self._judged[promise] += times
 
+    def _check_routes(self) -> int:
+        cluster, checked = self._cluster, 0
+        for host in cluster.hosts.values():
+            node = host.node
+            if (
+                node is not None
+                and node.endpoint.srp.phase == "operational"
+                and node.endpoint.srp.members[0] == host.me
+            ):
+                sites = node.active_config.config.transport.sites
+                checked += routes.check(cluster.clock.now, node.endpoint.srp.route, sites, cluster.plan.sites.former)
+        return checked
+
     def _check_verdicts(self) -> None:
         history = self._cluster.history
         self._judged["Q1"] = one_component.check(history)
@@ -130,6 +151,7 @@ class Judge:
     def _check_quiet_periods(self) -> None:
         plan, log = self._cluster.plan, self._cluster.recorder.log
         troubles = [Trouble(fault.kind, fault.at, fault.until) for fault in (*plan.faults, *plan.drills)]
+        troubles += [Trouble("shutdown", plan.shutdown_at, plan.faults_end)] if plan.shutdown_at else []
         # When a hold-down ends, the node returns, although nothing else has changed.
         troubles += [Trouble("held-down", at - SAMPLE, at + 2 * SAMPLE) for at in self._cluster.history.held_down]
         changes = (
@@ -167,6 +189,8 @@ class Judge:
             undecided=self._undecided,
             watched=self._watched,
             replayed=self._replayed,
+            guests_taken=cluster.guests.count()["taken"],
+            guests_marked=cluster.guests.count()["marked"],
             group_messages=self._group_messages,
             changes_applied=log.total(DONE) - log.total(DONE, "rotate"),
             changes_refused=log.total(REFUSED_CHANGE),
@@ -187,9 +211,14 @@ class Judge:
         """Return the effects of the faults, named as in tests/sim/effects.py."""
         cluster = self._cluster
         did, counts, log = Counter(cluster.faults.did), cluster.network.counts, cluster.recorder.log
+        did.update(cluster.monitor.steps)
+        did.update({f"guests {what}": count for what, count in cluster.guests.count().items()})
         did.update({name: getattr(counts, name) for name in PACKETS})
         for host in cluster.hosts.values():
             did["resumed with overdue timers"] += host.did["stale"]
+            did["restarted in turn"] += host.did["restarted in turn"]
+            did["shut down"] += host.did["shut down"]
+            did["stood by"] += host.did["stood by"]
             did["restored with memory"] += host.did["restored with memory"]
             did["bit flipped in memory"] += host.did["bit flipped in memory"]
             did["writes lost before their fsync"] += host.storage.store.did["unsynced"]

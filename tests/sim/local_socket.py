@@ -48,6 +48,7 @@ class LocalSocket:
         self._world = world
         self._calls: dict[bytes, Call] = {}
         self._reads: dict[int, Call] = {}
+        self._barriers: dict[int, Callable[[bool], None]] = {}
         self._tokens = 0
         self._verdict: Verdict | None = None  # the last one reported
         self._counted: dict[NodeId, int] = {}  # the votes it was based on
@@ -114,6 +115,7 @@ class LocalSocket:
         self._calls[call.id] = call
 
         def propose(node: Node) -> None:
+            call.token = node.active_config.config.transport.totem.token
             known, now = node.replica.state.outcome(call.id) is not None, self._machine.now()
             try:
                 node.propose(operation, now)
@@ -135,11 +137,29 @@ class LocalSocket:
         self._reads[token] = call
 
         def barrier(node: Node) -> None:
+            call.token = node.active_config.config.transport.totem.token
             try:
                 node.start_read(token, self._machine.now())
             except ClusterError:
                 self._reads.pop(token, None)
                 self._world.workload.on_refused(call)
+
+        self._machine.do(barrier)
+
+    def catch_up(self, then: Callable[[bool], None]) -> None:
+        """Call `then` with True once this node has all acknowledged writes, or with False if that fails."""
+        if not self.can_connect():
+            then(False)
+            return
+        self._tokens += 1
+        token = self._tokens
+        self._barriers[token] = then
+
+        def barrier(node: Node) -> None:
+            try:
+                node.start_read(token, self._machine.now())
+            except ClusterError:
+                self.on_barrier_failed(token)
 
         self._machine.do(barrier)
 
@@ -176,12 +196,16 @@ class LocalSocket:
 
     def on_barrier_done(self, token: int) -> None:
         """Answer a linearizable read after its barrier."""
+        if token in self._barriers:
+            self._barriers.pop(token)(True)
         call = self._reads.pop(token, None)
         if call is not None and self._machine.node is not None:
             self._answer_read(self._machine.node, call)
 
     def on_barrier_failed(self, token: int) -> None:
         """Refuse a linearizable read whose barrier failed."""
+        if token in self._barriers:
+            self._barriers.pop(token)(False)
         call = self._reads.pop(token, None)
         if call is not None:
             self._world.workload.on_refused(call)
@@ -192,6 +216,8 @@ class LocalSocket:
         calls = [*self._calls.values(), *self._reads.values()]
         self._calls.clear()
         self._reads.clear()
+        for token in list(self._barriers):
+            self.on_barrier_failed(token)
         for call in calls:
             self._world.workload.on_unknown(call)
 

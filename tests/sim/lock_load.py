@@ -46,6 +46,7 @@ class LockLoad:
         self._workload = workload
         self._numbers = 0
         self._requests: dict[int, LeaseRequest] = {}
+        self._kept: set[int] = set()  # requests that only `release` ends
         self._stopped = not plan.locks
         self.one_history = plan.exclusive and not (
             plan.settings.may_be_narrow
@@ -89,11 +90,20 @@ class LockLoad:
             made.flags = Flag.PARENTS
         self._workload.send("renew" if made.kind is Kind.SET_TIME else "parents", made, node)
 
+    def keep(self, node: NodeId, name: str) -> LeaseRequest:
+        """Request a lease on this node, and hold it until `release`."""
+        self._kept.add(self._numbers + 1)
+        return self._send(node, name, wait=False)
+
     def _request_lease(self, node: NodeId) -> None:
+        request = self._send(node, self._random.choice(NAMES), wait=self._random.random() < 0.8)
+        if self._random.random() < 0.1:  # it may be gone before it gets the lease
+            self._clock.after(self._random.uniform(0.0, 0.3), self.release, request)
+
+    def _send(self, node: NodeId, name: str, wait: bool) -> LeaseRequest:
         self._numbers += 1
         number, host = self._numbers, self._hosts[node]
-        request = LeaseRequest(node, host.process_number, number, self._random.choice(NAMES))
-        wait = self._random.random() < 0.8
+        request = LeaseRequest(node, host.process_number, number, name)
 
         def send_request(running: Node) -> None:
             self._requests[number] = request
@@ -103,10 +113,9 @@ class LockLoad:
                 request.over = True
 
         host.do(send_request)
-        if self._random.random() < 0.1:  # it may be gone before it gets the lease
-            self._clock.after(self._random.uniform(0.0, 0.3), self._release, request)
+        return request
 
-    def _release(self, request: LeaseRequest) -> None:
+    def release(self, request: LeaseRequest) -> None:
         host = self._hosts[request.node]
         if request.over or host.process_number != request.process or not host.up:
             return
@@ -132,12 +141,14 @@ class LockLoad:
         elif event.before == 0:
             request.token = event.token
             self.leases.on_granted(self._clock.now, request)
+            if request.number in self._kept:
+                return
             held = self._random.expovariate(1 / HELD)
             if (
                 self._random.random() < 0.2 and not self._stopped
             ):  # longer than the others need to continue without the node
                 held = self._random.uniform(0.5, LONG)
-            self._clock.after(held, self._release, request)
+            self._clock.after(held, self.release, request)
 
     def on_tree_change(self, change: TreeChange) -> None:
         if self.one_history and is_lock(change.path):

@@ -55,6 +55,10 @@ class MachineClock:
         """Set the reading to a deadline, to remove rounding errors of the conversion to true time and back."""
         self._latest = reading
 
+    def set_rate(self, rate: float) -> None:
+        """Let the clock run at another speed from now on."""
+        self._offset, self._rate = self.now() - self._clock.now * rate, rate
+
     def step(self, seconds: float) -> None:
         """Step the wall clock, forward or back."""
         self._stepped += seconds

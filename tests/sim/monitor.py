@@ -7,6 +7,7 @@ These are Q1 and Q4 (quorate verdicts), S1 (disks that hold an acknowledged writ
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping
 
 from quorum.device.types import SILENT_HEARTBEATS
@@ -34,6 +35,9 @@ class Monitor:
         self._hosts = hosts
         self._history = history
         self._trace = trace
+        self.longest_token = plan.settings.token  # that any node has chosen
+        self.steps: Counter[str] = Counter()  # of the chosen timeouts
+        self._tokens: dict[NodeId, float] = {}
         self.tables = 0  # number of checks of a node's tables (X1)
         self.leases = leases.Leases(
             dict.fromkeys(history.votes, 0) if plan.moving else history.votes,
@@ -66,9 +70,16 @@ class Monitor:
             if host.node is not None:
                 attack.check_tables(self._clock.now, host.me, attack.tables(host.node))
                 self.tables += 1
+                self._note_token(host.me, host.node.timeouts.choice.token)
         if self.hold_down_left():
             self._history.held_down.append(self._clock.now)
         self._clock.after(SAMPLE, self._sample_again)
+
+    def _note_token(self, node: NodeId, token: float) -> None:
+        before, self._tokens[node] = self._tokens.get(node, token), token
+        self.longest_token = max(self.longest_token, token)
+        if token != before:
+            self.steps["timeouts raised" if token > before else "timeouts lowered"] += 1
 
     def hold_down_left(self) -> float:
         """Return for how many seconds the members will still lack a node that failed repeatedly, or gave way."""
@@ -98,8 +109,8 @@ class Monitor:
     def on_resumed(self, node: NodeId, slept: float) -> None:
         """Check the verdict of a process that was paused for this many seconds."""
         settings, q = self._plan.settings, self._plan.settings.quorum
-        lease = verdicts.SHARE * settings.token
         running = self._hosts[node].node
+        lease = verdicts.SHARE * max(settings.token, running.timeouts.choice.token if running is not None else 0.0)
         client = running.device.client if running is not None else None
         if client is not None:
             lease = max(lease, SILENT_HEARTBEATS * client.status().heartbeat)

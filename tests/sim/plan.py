@@ -10,7 +10,7 @@ from dataclasses import dataclass, field, replace
 from random import Random
 
 from quorum.options import QuorumOptions
-from tests.sim import actions, drills, settings
+from tests.sim import actions, drills, settings, timeouts
 from tests.sim.actions import RETIRE, SPARES, Action
 from tests.sim.arbiter import setup
 from tests.sim.aspects import aspect
@@ -30,13 +30,20 @@ from tests.sim.fault_plan import (
 )
 from tests.sim.network import Conditions
 from tests.sim.settings import Settings
+from tests.sim.sites import NO_SITES, Sites, draw_changes
+from tests.sim.sites import draw as draw_sites
 from transport.ids import LinkId, NodeId
 
 REST = 1.2  # seconds until the drills start
 CALM = 5.0  # seconds after the last fault within which everything must converge; longer where the token is slow
 MOUNTED = 0.25  # share of all runs
 TWO_AND_ARBITER = 0.12  # share of all runs with the most common cluster: two nodes and an arbiter, by default options
+WITH_GUESTS = 0.5  # share of the runs with up to nine nodes whose votes and store allow protected guests
 PROMISED_FAILURE = 0.5  # share of the runs with up to nine nodes
+RESTARTED = 0.15  # share of the runs with restarts in turn, during the faults and after them
+SHUT_DOWN = 0.08  # share of the runs with up to nine nodes in which the cluster is shut down; twice that with guests
+SHUTDOWN_WITHIN = 3.0  # the longest deadline of a shutdown, in seconds
+EVACUATED = 0.4  # share of the runs with guests in which nodes are put into maintenance
 CONFIRM = (0, 5, 5, 7)  # seconds; the smallest values the product accepts, so that some windows end during the faults
 SIZES = {1: 1, 2: 6, 3: 36, 4: 16, 5: 30, 6: 6, 7: 5, 8: 3, 9: 2, 16: 0.6, 32: 0.25}  # nodes -> relative frequency
 
@@ -57,8 +64,14 @@ class Plan:
     careful:     the administrator makes changes only while all nodes are in one ring.
     locks:       processes take leases, and others create locks that expire.
     mounts:      nodes with a mounted tree and programs on it.
+    guests:      the number of protected guests.
     confirm:     seconds in which all nodes must confirm a changed configuration, 0 for no confirmation.
     promised_failure: at the very end, the prediction of what may fail is put to the test.
+    restarts_from: the time from which the nodes are restarted in turn during the faults; 0 for never.
+    quiet_restarts: the number of nodes that are restarted in turn after the drills, which nobody may notice.
+    shutdown_at: the time at which a shutdown of the whole cluster is requested; 0 for never.
+    evacuations: nodes are put into maintenance, and their guests move away and back.
+    quiet:       seconds after which a cluster that chooses its timeouts lowers them; 0 if totem.token is set.
     luck:        another number changes everything that is not planned: delays, losses, and actions of clients.
     """
 
@@ -88,6 +101,13 @@ class Plan:
     mounts: tuple[NodeId, ...] = ()
     confirm: int = 0
     promised_failure: bool = False
+    restarts_from: float = 0.0
+    quiet_restarts: int = 0
+    guests: int = 0
+    sites: Sites = NO_SITES
+    quiet: float = 0.0
+    shutdown_at: float = 0.0
+    evacuations: bool = False
 
     def random(self, name: str) -> Random:
         """Return the Random for one aspect of the events while this plan runs."""
@@ -135,6 +155,11 @@ class Plan:
         return any(action.kind in actions.MEMBERS for action in self.actions)
 
     @property
+    def sleeps(self) -> bool:
+        """True if nodes are put to sleep."""
+        return any(action.kind == "sleep" for action in self.actions)
+
+    @property
     def seconds(self) -> float:
         return self.faults_end + CALM * self.settings.slowness
 
@@ -143,8 +168,8 @@ class Plan:
         """The timing that L2 to L4 are measured by."""
         token, net = self.settings.token, self.conditions
         lowered = any(action.kind in ("token", "two-changes") for action in self.actions)
-        hop = net.delay * max(self.lengths) + net.jitter + self.wake_delay + 0.0005
-        least = token * (0.75 if lowered else 1.0)
+        hop = net.delay * max(self.lengths) + net.jitter + self.wake_delay + 0.0005 + self.sites.round_trip / 2
+        least = (settings.TOKEN_MS / 1000 if self.quiet else token) * (0.75 if lowered else 1.0)
         return Tempo(token, least, self.settings.slowness, hop * len(self.nodes), net.loss == 0.0)
 
     def __str__(self) -> str:
@@ -163,9 +188,16 @@ class Plan:
         what = (
             f"{len(self.nodes)} node{'s' * (len(self.nodes) > 1)}{votes}, {links}, {network}, {self.settings}; {load}"
         )
+        drills += f"; restarts in turn from {self.restarts_from:.1f} s" if self.restarts_from else ""
+        drills += f"; {self.quiet_restarts} quiet restarts" if self.quiet_restarts else ""
+        drills += f"; a shutdown at {self.shutdown_at:.1f} s" if self.shutdown_at else ""
         drills += "; a promised failure" if self.promised_failure else ""
         rot = "; a bit flips in memory" if self.memory_rot else ""
+        what += str(self.sites)
+        what += f"; chosen timeouts, lowered after {self.quiet:g} s" if self.quiet else ""
         what += "; leases and locks" if self.locks else ""
+        what += f"; {self.guests} protected guests" if self.guests else ""
+        what += " and node maintenance" if self.evacuations else ""
         return f"{what}; faults: {kinds or 'none'}{administrator}{rot}{mounted}{drills}"
 
 
@@ -225,6 +257,10 @@ def draw(seed: int, nodes: int | None = None) -> tuple[Plan, Random]:
     if several := actions.reshaped(aspect(seed, "reshape"), done, ids, base.delay, WARM, last):
         done += several[:1]
         faults = tuple(sorted((*faults, several[1]), key=lambda fault: (fault.at, fault.kind)))
+    if not alone:
+        done += actions.sleeps(aspect(seed, "members that sleep at night"), drawn, kinds_drawn, done, WARM, last)
+    sites = draw_sites(aspect(seed, "sites"), ids)
+    done += draw_changes(aspect(seed, "changes of sites"), sites, WARM, last) if not alone else ()
     random = aspect(seed, "mounts")
     mounts = sorted(random.sample(ids, min(count, random.randint(1, 3)))) if random.random() < MOUNTED else ()
     plan = Plan(
@@ -243,6 +279,7 @@ def draw(seed: int, nodes: int | None = None) -> tuple[Plan, Random]:
         faults=faults,
         faults_end=last,
         mtus=mtus,
+        sites=sites,
         mounts=tuple(mounts),
         actions=tuple(sorted(done, key=lambda action: action.at)),
         retire_after=retire_after,
@@ -252,8 +289,36 @@ def draw(seed: int, nodes: int | None = None) -> tuple[Plan, Random]:
         memory_rot=count >= 3 and aspect(seed, "memory rot").random() < 0.06,
         confirm=aspect(seed, "confirm").choice(CONFIRM) if done else 0,
     )
+    random = aspect(seed, "guests")
+    is_safe = plan.by_votes and drawn.durability == "disk" and sum(votes.values()) + drawn.quorum.votes_of_device >= 3
+    if is_safe and 2 <= count <= 9 and random.random() < WITH_GUESTS:
+        plan = replace(plan, guests=random.randint(count, count + 2))
+    if count > 1 and not alone and drawn.token * 1000 == settings.TOKEN_MS and (quiet := timeouts.draw_quiet(seed)):
+        faults = timeouts.add_faults(seed, ids, plan.faults, last)
+        plan = replace(plan, quiet=quiet, faults=faults, promised_failure=False)
     # after an override, fewer votes may be present than are waited for, each time quorum is lost
     waits = plan.overridden and drawn.quorum.waits_for_all
-    if not (plan.memory_rot or plan.members_move or plan.confirm or waits):
+    if not (plan.memory_rot or plan.members_move or plan.confirm or plan.quiet or waits):
         plan = replace(plan, drills=drills.draw(seed, ids, plan.tempo, plan.seconds + REST))
+    plan = _with_shutdown(_with_restarts(plan))
+    plan = replace(plan, evacuations=plan.guests > 0 and aspect(seed, "evacuations").random() < EVACUATED)
     return plan, plan.random("run")
+
+
+def _with_shutdown(plan: Plan) -> Plan:
+    """Return the plan with a shutdown in some runs. It is over before the faults end."""
+    random = aspect(plan.seed, "shutdown")
+    if len(plan.nodes) > 9 or plan.attacked_alone or random.random() >= SHUT_DOWN * (2 if plan.guests else 1):
+        return plan
+    return replace(plan, shutdown_at=random.uniform(WARM, plan.faults_end - SHUTDOWN_WITHIN - 1.5))
+
+
+def _with_restarts(plan: Plan) -> Plan:
+    """Return the plan with planned restarts in some runs, and more often beside an arbiter."""
+    random = aspect(plan.seed, "planned restarts")
+    share = RESTARTED * (3 if plan.settings.quorum.device else 1) if 1 < len(plan.nodes) <= 9 else 0.0
+    if random.random() < share and not plan.attacked_alone:
+        plan = replace(plan, restarts_from=random.uniform(WARM, plan.faults_end - 2.0))
+    if random.random() < share and plan.tempo.lossless and not plan.overridden:
+        plan = replace(plan, quiet_restarts=2)
+    return plan

@@ -1,14 +1,14 @@
 """Tests the prediction of `status` at the end of a run: breaks the cluster by half, waits, and cuts the power.
 
 Up to two lasting faults are drawn, such as a node that is off, a full disk, or an arbiter that some nodes cannot reach.
-Once the cluster is stable, every member of one ring predicts what may fail. Then one of them, several, or the arbiter
-lose power, and tests/sim/checkers/predictions.py compares the outcome. Sometimes only the disk of a node that may
-fail does so, and the others must write all the same (L6).
+Once the cluster is stable, every member of one ring predicts what may fail. Then one of them, several, a site or
+the arbiter lose power, and tests/sim/checkers/predictions.py compares the outcome. Sometimes only the disk of a node
+that may fail does so, and the others must write all the same (L6).
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from random import Random
 
 from clusterd.node.tolerance import ARBITER, Tolerance
@@ -35,14 +35,15 @@ _SLOW = ("disk-full", "disk-broken", "disk-hung", "device-disk", "device-lost")
 def run(cluster: Cluster) -> int:
     """Break the cluster, and test one prediction. Return the number of predictions checked. Raises Violation."""
     plan, clock, random = cluster.plan, cluster.clock, cluster.plan.random("promised failure")
-    faults = _draw_faults(random, cluster.administrator.listed(), plan.settings.quorum.device, clock.now)
+    awake = cluster.sleepers.put_some_to_sleep() if plan.sleeps else cluster.administrator.listed()
+    faults = _draw_faults(random, awake, plan.settings.quorum.device, clock.now)
     cluster.faults.schedule(faults)
     lowering = plan.settings.quorum.last_man_standing_window if plan.settings.quorum.last_man_standing else 0.0
     stable = PROBED if any(fault.kind in _SLOW for fault in faults) else SETTLED + lowering
     clock.run(clock.now + 1.0 + stable * plan.settings.slowness)
     predicted = predict(cluster, _choose_ring(cluster, random))
     if predicted:
-        failed = _choose_failure(random, predicted)
+        failed = _choose_site(cluster, predicted) or _choose_failure(random, predicted)
         disk = plan.random("failed disk").choice(DISK_FAILURES)
         if disk and len(failed) == 1 and all(failed[0] in tolerance.nodes for tolerance in predicted.values()):
             predictions.check_disk_failure(fail(cluster, predicted, failed, disk))
@@ -66,6 +67,9 @@ def fail(
     """
     clock, started = cluster.clock, cluster.clock.now
     cluster.log(f"predictions: {predicted}; {disk or 'power fails'}: {failed}")
+    placed = {node: _sites_of_members(cluster, node, predicted) for node in predicted}
+    lost = {node: site for node, sites in placed.items() if (site := _lost_site(sites, failed))}
+    unplaced = any("" in sites.values() for sites in placed.values())
     for node in failed:
         if node == ARBITER:
             cluster.arbiter.kill(power=True)
@@ -89,7 +93,34 @@ def fail(
     went_on = any(call.outcome == ACKED for call in calls)
     # The prediction does not wait for a window of last_man_standing, which by default is longer than the promise.
     lowers = cluster.plan.settings.quorum.last_man_standing and any(each.concerns for each in predicted.values())
-    return Experiment(started, predicted, failed, went_on, helped=lowers or not members <= predicted.keys())
+    helped = lowers or not members <= predicted.keys()
+    return Experiment(started, predicted, failed, went_on, helped, lost, unplaced)
+
+
+def _sites_of_members(cluster: Cluster, node: NodeId, members: Iterable[NodeId]) -> dict[NodeId, str]:
+    """Return the site of each member by the configuration of `node`; "" for none."""
+    running = cluster.hosts[node].node
+    assert running is not None
+    sites = running.active_config.config.transport.sites
+    return {member: sites.get(member, "") for member in members}
+
+
+def _lost_site(sites: dict[NodeId, str], failed: tuple[NodeId, ...]) -> str:
+    """Return the site whose members are the failed nodes, apart from those without a site; "" if there is none."""
+    named = {sites.get(node, "?") for node in failed} - {""}
+    whole = all(node in failed for node, site in sites.items() if site in named)
+    return named.pop() if len(named) == 1 and whole and ARBITER not in failed else ""
+
+
+def _choose_site(cluster: Cluster, predicted: dict[NodeId, Tolerance]) -> tuple[NodeId, ...]:
+    """Return, in most runs with sites, the members of one site by some configuration, perhaps with those of none."""
+    random = cluster.plan.random("failed site")
+    sites = _sites_of_members(cluster, random.choice(sorted(predicted)), sorted(predicted))
+    names = sorted(set(sites.values()) - {""})
+    if not names or random.random() < 0.2:
+        return ()
+    lost = (random.choice(names), *[""] * random.randint(0, 1))
+    return tuple(node for node, site in sites.items() if site in lost)
 
 
 def _draw_faults(random: Random, nodes: Sequence[NodeId], has_arbiter: bool, now: float) -> list[Fault]:

@@ -109,6 +109,7 @@ def _without_nodes(plan: Plan, removed: frozenset[NodeId]) -> Plan | None:
         votes=votes,
         settings=replace(plan.settings, quorum=quorum, arbiter=_arbiter_of(plan.settings.arbiter, number, len(stay))),
         skew={number[node]: plan.skew[node] for node in number},
+        sites=plan.sites.renumber(number),
         mounts=tuple(number[node] for node in plan.mounts if node in number),
         faults=tuple(left for fault in plan.faults if (left := _renumber_fault(fault, number)) is not None),
     )

@@ -15,6 +15,7 @@ JUDGED = "judged "  # prefix of the figures with the number of checks per promis
 PROMISES = (
     "E1-E15",
     "E13-E14",
+    "O7",
     "G1-G6",
     "K1-K3",
     "K4",
@@ -47,7 +48,11 @@ PROMISES = (
     "L2",
     "L3",
     "L4",
+    "L9",
     "T1",
+    "Z1",
+    "Z2",
+    "V1",
 )
 TOTALS = (
     "gathers",
@@ -64,6 +69,8 @@ TOTALS = (
     "rotations",
     "removals",
     "replayed",
+    "guests_taken",
+    "guests_marked",
 )
 
 

@@ -5,10 +5,11 @@ tests/sim/checkers/liveness.py defines what a cluster must achieve after recover
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 from clusterd.node.node import Node
-from tests.sim import drills, promised_failure
+from tests.sim import drills, promised_failure, restarts
 from tests.sim.checkers import attack, liveness, memory, predictions
 from tests.sim.cluster import Cluster
 from tests.sim.fault_plan import STRANGERS
@@ -16,6 +17,7 @@ from tests.sim.judge import Judge
 from tests.sim.mounts import SETTLED
 from tests.sim.other_cluster import THEIRS
 from tests.sim.recovery import recover
+from tests.sim.shutdown import ClusterShutdown
 from tests.sim.workload import ASKED_FROM, ASKED_ON, last_path
 from transport.ids import NodeId
 
@@ -49,10 +51,15 @@ class Scenario:
         cluster.tree_load.stop()
         cluster.lock_load.stop()
         cluster.mounts.stop()
+        cluster.guests.end()
         cluster.processes.stop()
+        cluster.adopt_timeouts()
+        plan = self._plan = replace(cluster.plan, faults_end=clock.now) if plan.quiet else plan
+        slowness = plan.settings.slowness
         within = max(liveness.RING_WITHIN * slowness, plan.tempo.settled)
         clock.run(plan.faults_end + within)
-        late = self._wait_for_quorum(within)
+        late = self._wait_for_sleepers(within)
+        late += self._wait_for_quorum(within)
         late = self._wait_for_trials(within) or self._wait_for_added(within) or late
         late = self._wait_for_hold_downs(within) or late
         listed = cluster.administrator.listed()
@@ -80,6 +87,7 @@ class Scenario:
         for kind, strangers in cluster.other_clusters.items():
             attack.check_strangers(clock.now, STRANGERS[kind], strangers.members, THEIRS)
         self._run_drills()
+        restarts.restart_undisturbed(cluster)
         for watcher in cluster.watchers:
             watcher.check_up_to_date(clock.now, cluster.administrator.listed())
         if plan.mounts:
@@ -102,13 +110,23 @@ class Scenario:
         cluster.processes.start(0.7)
         cluster.lock_load.start(0.8)
         cluster.mounts.start(0.8)
+        cluster.guests.begin(events=True)
         for watcher in cluster.watchers:
             watcher.start()
         cluster.faults.schedule(plan.faults)
         if plan.attacked_alone:
             clock.at(plan.faults[0].at - 0.01, self._save_snapshots)
         cluster.administrator.schedule(plan.actions)
+        restarts.RollingRestart(cluster).schedule()
+        ClusterShutdown(cluster).schedule()
         cluster.monitor.start()
+
+    def _wait_for_sleepers(self, within: float) -> float:
+        """Wake all nodes, and wait until they have their votes. Return the additional seconds."""
+        if not self._cluster.sleepers.wake_all():
+            return 0.0
+        self._clock.run(self._clock.now + within)
+        return self._clock.now - within - self._plan.faults_end
 
     def _wait_for_quorum(self, within: float) -> float:
         """Wait for the arbiter if no node is quorate without its vote. Return the additional seconds.

@@ -99,9 +99,9 @@ class Settings:
         """The factor by which failure detection is slower than by default, at least 1."""
         return max(1.0, self.token * 1000 / TOKEN_MS)
 
-    def text(self, mtu: int, confirm: int) -> str:
+    def text(self, mtu: int, confirm: int, chosen: bool = False) -> str:
         """Return the totem, quorum and store sections of the configuration file. mtu: of the links, in bytes. confirm:
-        see Plan."""
+        see Plan. chosen: leave out totem.token."""
         interfaces = "".join(
             f"  interface {{\n    linknumber: {link}\n"
             + (f"    knet_link_priority: {self.priorities[link]}\n" if link in self.priorities else "")
@@ -110,7 +110,7 @@ class Settings:
             for link in sorted(self.priorities)
         )
         lines = {
-            "token": round(self.token * 1000),
+            **({} if chosen else {"token": round(self.token * 1000)}),
             "link_mode": self.link_mode,
             "netmtu": mtu,
             "confirm": confirm,

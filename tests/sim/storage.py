@@ -78,6 +78,8 @@ class Storage:
         self.store = SimDisk(random)
         self.files: dict[str, bytes] = {}
         self.slow = 1.0
+        self.held: set[str] = set()  # small files whose writes do not end
+        self.log_delay = 0.0  # seconds that each request to the store takes in addition
         self.ever_logged: set[bytes] = set()
         self.epochs: dict[RingId, EpochRecord] = {}
         self.records: dict[
@@ -94,7 +96,7 @@ class Storage:
             self._pending[request.receipt] = request
         if isinstance(request, AppendLog | TruncateTail | ReplaceStore | ProbeDisk):
             self._since[request.receipt] = self._clock.now
-        self.store.latency = (0.0003 * self.slow, 0.004 * self.slow)
+        self.store.latency = (0.0003 * self.slow + self.log_delay, 0.004 * self.slow + self.log_delay)
         self.store.request(request, self._clock.now)
         self._arm()
 
@@ -145,7 +147,7 @@ class Storage:
     def _file_done(self, life: int, file: Persist) -> None:
         if life != self._life or file not in self._files_under_way:
             return
-        if self.failing or self.store.hung:
+        if self.failing or self.store.hung or file.name in self.held:
             self.store.did["held up"] += self.store.hung
             self._clock.after(RETRY, self._file_done, self._life, file)
             return
@@ -203,6 +205,11 @@ class Storage:
 
     def holds(self, operation: bytes) -> bool:
         return operation in self._place
+
+    @property
+    def voter_set(self) -> dict[NodeId, int]:
+        """The votes in the last voter set on this disk."""
+        return dict(self._voter_sets[-1][1].votes) if self._voter_sets else {}
 
     def voter_set_of(self, operation: bytes) -> dict[NodeId, int] | None:
         """Return the votes of the data nodes when the operation was logged, or None if only the tree has the

@@ -323,6 +323,7 @@ def test_a_rewritten_dataclass_behaves_the_same() -> None:
 def test_methods_replaced_by_the_simulator_can_be_replaced() -> None:
     """TAPPED lists exactly the methods that are replaced in a started process, and each still works."""
     plan = next(plan for seed in range(0x1000, 0x1100) if (plan := draw(seed, 1)[0]).settings.durability != "memory")
+    plan = replace(plan, sites=replace(plan.sites, former=(1,)))
     host = Cluster(plan, plan.random("run"), Trace()).hosts[1]
     host.start()
     assert host.node is not None
@@ -342,7 +343,7 @@ class Srp(Base):
     def set_progress(self, value, *, safe=False):
         self.at = value, safe
 """
-    module = loaded(rewrite_source(text, TAPPED))
+    module = loaded(rewrite_source(text, {"Srp": ("set_progress",)}))
     made, seen = module["Srp"](), []
     previous = replace_method(made, "set_progress", lambda value, safe: seen.append((value, safe)))
     made.set_progress(3, safe=True)

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.host import power
+
 FOLDER = Path(__file__).parents[2] / "systemd"
 UNIT = FOLDER / "clusterd.service"
 MOUNT = FOLDER / "clusterd-mount.service"
@@ -17,6 +19,7 @@ BACKUP = FOLDER / "clusterd-backup.service"
 ARBITER = FOLDER / "clusterd-qnetd.service"
 TERMINAL = FOLDER / "clusterd-terminal@.service"
 SOCKET = FOLDER / "clusterd-terminal.socket"
+POWER, POWER_SOCKET = FOLDER / "clusterd-power@.service", FOLDER / "clusterd-power.socket"
 GUESTS, GUEST = FOLDER / "clusterd-guests.service", FOLDER / "clusterd-guest@.service"
 GUARD, FENCE = FOLDER / "clusterd-guests-guard.service", FOLDER / "clusterd-guests-fence.service"
 COROSYNC, PMXCFS = FOLDER / "corosync.service", FOLDER / "pve-cluster.service"
@@ -126,9 +129,11 @@ def test_systemd_restarts_without_limit():
 
 @pytest.mark.system
 @needs_systemd
-@pytest.mark.parametrize(("unit", "service"), [(BACKUP.with_suffix(".timer"), BACKUP), (SOCKET, TERMINAL)])
+@pytest.mark.parametrize(
+    ("unit", "service"), [(BACKUP.with_suffix(".timer"), BACKUP), (SOCKET, TERMINAL), (POWER_SOCKET, POWER)]
+)
 def test_units_that_start_services_are_valid(unit: Path, service: Path, tmp_path: Path):
-    """The timer of the backup and the socket of the terminals belong to services that exist."""
+    """The timer of the backup and the sockets belong to services that exist."""
     rendered(service, tmp_path)
     copy = tmp_path / unit.name
     copy.write_text(unit.read_text())
@@ -142,3 +147,11 @@ def test_only_the_web_service_can_open_terminals():
     assert (unit["Socket"]["SocketUser"], unit["Socket"]["SocketMode"]) == ("clusterd-web", "0600")
     assert unit["Unit"]["PartOf"] == "clusterd-web.service"
     assert SOCKET.name in settings(WEB)["Unit"]["Wants"].split()
+
+
+def test_only_the_daemon_can_power_the_host_off():
+    """The socket is closed to all other users of the host, and no command of systemctl starts its service."""
+    unit = settings(POWER_SOCKET)["Socket"]
+    assert (unit["ListenStream"], unit["SocketUser"], unit["SocketMode"]) == (power.SOCKET, "clusterd", "0600")
+    assert settings(POWER)["Unit"].getboolean("RefuseManualStart")
+    assert all(POWER_SOCKET.name in settings(UNIT)["Unit"][key].split() for key in ("Wants", "After"))

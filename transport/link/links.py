@@ -28,11 +28,13 @@ from transport.link.path import NEVER, Path
 from transport.link.peer import Peer, Route
 from transport.link.quality import Grade
 from transport.link.reasons import REFUSED, PathReason
+from transport.link.stalls import PAUSE, Stall
 from transport.link.status import PathRow, make_row
 from transport.link.trains import MAX_PER_MINUTE, PROBES, MergeCheck, train_length
 
 OVERHEAD_SESSION = OVERHEAD_RING  # both consist of a 16-byte header and a 16-byte tag
 _PINGING_TOGETHER = 9  # limit on nodes that ping at the same time; with more, messages would queue behind the pings
+_RECENT = 5.0  # seconds for which a peer counts as answering; more than two of the longest ping intervals
 _QUEUE_MAX = 1024  # messages waiting for poll_transmit; when the queue is full, new ones are dropped
 
 Resolve = dict[tuple[NodeId, LinkId], Address]
@@ -104,13 +106,14 @@ class Links:
         self.deadline = now
         """The deadline that next_timeout() returns; infinity if there is none."""
         self._stall = 0.0
+        self._awake_since = now  # when this process started, or its last pause ended
         self._longest_interval = NEVER
         self._config = config
         self.reconfigure(config, resolve, now)
 
     def start(self, now: float) -> None:
         """Make the first pings due immediately, regardless of when this object was created."""
-        self.deadline = now
+        self.deadline = self._awake_since = now
 
     # ---- input
 
@@ -127,7 +130,7 @@ class Links:
             return
         if path.disabled is not None:
             return  # an answer would make the peer consider the link usable
-        if now > self.deadline + self._stall:
+        if now > self.deadline:
             self._check_stall(now)
         try:
             message = packets.decode(payload)
@@ -156,7 +159,8 @@ class Links:
 
     def _on_pong(self, peer: NodeId, path: Path, pong: packets.Pong, now: float) -> None:
         before = _snapshot(path)
-        sent_at = path.on_pong(pong.id, now)
+        self._peers[peer].watch.on_answer(pong.awake, now - self._awake_since, self._config.totem.token / 2, now)
+        sent_at = path.on_pong(pong.id, now, NEVER if pong.awake is None else pong.awake)
         if sent_at is None:
             self.stats.pongs_ignored += 1
         elif pong.ring_id != NO_RING:
@@ -301,6 +305,29 @@ class Links:
                 return peer
         return None
 
+    # ---- measurements
+
+    def round_trips(self, now: float) -> dict[NodeId, float]:
+        """Return the round trip of the slowest path to each peer that answers, in time or not."""
+        found: dict[NodeId, float] = {}
+        for (peer, _), path in self._paths.items():
+            if now - path.round_trip_at < _RECENT:
+                found[peer] = max(found.get(peer, 0.0), path.round_trip.value)
+        return found
+
+    def old_peers(self, now: float) -> list[NodeId]:
+        """Return the peers that answer, and whose version has fixed timeouts."""
+        return [n for n, peer in self._peers.items() if peer.watch.is_old and now - peer.watch.answered_at < _RECENT]
+
+    def take_stalls(self) -> list[Stall]:
+        """Return the longest stall of each peer since the last call."""
+        found: list[Stall] = []
+        for peer in self._peers.values():
+            if peer.watch.longest is not None:
+                found.append(peer.watch.longest)
+                peer.watch.longest = None
+        return found
+
     # ---- output
 
     def poll_transmit(self, now: float) -> PathSend | None:
@@ -318,7 +345,8 @@ class Links:
                 if path.due < before:
                     self._advance_deadline(path)
             elif wanted.kind == packets.PONG:
-                send.payload = packets.Pong(wanted.id, self.pong_ring_id(wanted.peer, now)).encode()
+                ring_id = self.pong_ring_id(wanted.peer, now)
+                send.payload = packets.Pong(wanted.id, ring_id, now - self._awake_since).encode()
             elif wanted.kind == packets.PROBE and not wanted.size:
                 self._fill_train(send, path, now)
             elif wanted.kind == packets.PROBE:
@@ -438,6 +466,8 @@ class Links:
 
     def _check_stall(self, now: float) -> None:
         """Discard the outstanding pings and ping again if this process has been stalled."""
+        if now > self.deadline + PAUSE:
+            self._awake_since = now
         if now <= self.deadline + self._stall:
             return
         late = now - self.deadline

@@ -5,7 +5,7 @@ already authenticated them and rejected replays by the time they are decoded. do
 them. All fields are big-endian and unsigned.
 
     PING       type 0x01, flags, id u64
-    PONG       type 0x02, flags, id u64, ring seq u64, ring rep u16, ring incarnation u32
+    PONG       type 0x02, awake u8, id u64, ring seq u64, ring rep u16, ring incarnation u32
     PROBE      type 0x03, flags, id u64, size u16, padding
     PROBE_ACK  type 0x04, flags, id u64, size u16
 
@@ -15,7 +15,7 @@ The flags of a ping are:
     bit 1   the id contains the counters used by restore_detector.py
     bit 2   the sender can decrypt TRAIN datagrams (transport/security/sealed_trains.py)
 
-All other bits are sent as zero and ignored on receipt.
+All other bits are sent as zero and ignored on receipt. `awake` is 1 more than `Pong.awake` in tenths of a second.
 """
 
 from __future__ import annotations
@@ -64,14 +64,17 @@ class Pong:
     id:      the id of the ping.
     ring_id: the ring reported by the replying node. The pong renews the quorum lease of the node that sent the ping
              only if that node is in the same ring (docs/reference/guarantees.md, Q4).
+    awake:   seconds for which the replying process has been running without a pause, up to 25.4. Older versions do not
+             report it.
     """
 
     id: int
     ring_id: RingId
+    awake: float | None = None
 
     def encode(self) -> bytes:
-        ring = self.ring_id
-        return _PONG.pack(PONG, 0, self.id, ring.seq, ring.rep, ring.incarnation)
+        ring, awake = self.ring_id, 0 if self.awake is None else 1 + int(min(254.0, 10 * max(0.0, self.awake)))
+        return _PONG.pack(PONG, awake, self.id, ring.seq, ring.rep, ring.incarnation)
 
 
 @dataclass(slots=True)
@@ -108,8 +111,8 @@ def decode(payload: bytes) -> Ping | Pong | Probe | ProbeAck:
         _, flags, number = _PING.unpack(payload)
         return Ping(number, bool(flags & _RECEIVING), bool(flags & _HAS_COUNTERS), bool(flags & _OPENS_TRAINS))
     if kind == PONG and size == _PONG.size:
-        _, _, number, seq, rep, incarnation = _PONG.unpack(payload)
-        return Pong(number, RingId(seq, rep, incarnation))
+        _, awake, number, seq, rep, incarnation = _PONG.unpack(payload)
+        return Pong(number, RingId(seq, rep, incarnation), (awake - 1) / 10 if awake else None)
     if kind == PROBE and size >= _PROBE.size:
         _, _, number, declared = _PROBE.unpack_from(payload)
         return Probe(number, declared)

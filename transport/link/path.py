@@ -10,7 +10,7 @@ consecutive pongs have arrived and the peer's latest ping confirms that it recei
 
 Refusals are ICMP messages and can be forged, which is why a ping verifies them. They have no effect while the peer
 still answers. A pong counts only if it answers an outstanding ping that is at most ping_timeout old. A process that was
-stalled therefore ignores the old pongs in its socket buffer.
+stalled therefore ignores the old pongs in its socket buffer. A late pong still shows how slow the path is.
 
 Each time a path flaps, it must stay up for longer before traffic returns to it (`hold_down_until`). The same applies to
 a path that intermittently drops all but small packets. Such a path stays up, but other paths are preferred (peer.py).
@@ -21,11 +21,12 @@ from __future__ import annotations
 import math
 
 from transport.config import LinkConfig
+from transport.floor import Floor
 from transport.link.events import Address
 from transport.link.mtu import PathMtu
 from transport.link.packets import Ping
 from transport.link.quality import Grade, Quality
-from transport.link.reasons import NOT_YET, SILENT, PathCode, PathReason
+from transport.link.reasons import NOT_YET, SILENT, SLOW, PathCode, PathReason
 from transport.link.restore_detector import RestoreDetector
 from transport.link.trains import TrainCheck
 
@@ -67,6 +68,7 @@ class Path:
         "_mtu_questioned_at",
         "_next_ping",
         "_next_probe",
+        "_overdue",
         "_peer_stopped",
         "_phase",
         "_ping_sent_at",
@@ -93,6 +95,8 @@ class Path:
         "reason_until",
         "restore_detector",
         "restore_suspected",
+        "round_trip",
+        "round_trip_at",
         "rx_bytes",
         "rx_packets",
         "since",
@@ -120,6 +124,8 @@ class Path:
         self.mtu = PathMtu(address, cap)
         self.trains = TrainCheck()
         self.quality = Quality()
+        self.round_trip = Floor()  # late answers included
+        self.round_trip_at = -NEVER  # when it was last measured
         self.up = False
         self.since = now
         self.reason: PathReason | None = NOT_YET
@@ -137,6 +143,7 @@ class Path:
         self._phase = phase
         self._next_probe = first_id
         self._in_flight: dict[int, _SentPing] = {}
+        self._overdue: dict[int, float] = {}  # send times of the pings that have timed out
         self._pings = 0
         self._pongs_in_row = 0
         self._first_in_row = 0  # id of the first ping in the current run of answered pings
@@ -262,6 +269,7 @@ class Path:
     def on_stall(self, now: float) -> None:
         """Discard all pings in flight and ping again, because this process has not run for a while."""
         self._in_flight = {number: sent for number, sent in self._in_flight.items() if not sent[2]}
+        self._overdue.clear()
         self._silent_since = None
         self._refused_reason = None
         self._down_at = NEVER
@@ -316,11 +324,16 @@ class Path:
                 return
             del self._in_flight[number]
             if main:
+                self._overdue[number] = sent_at
+                if len(self._overdue) > _MAX_IN_FLIGHT:
+                    del self._overdue[next(iter(self._overdue))]
                 self._count_lost(sent_at)
                 if number > self._first_in_row:
                     self._pongs_in_row = 0
 
     def _count_lost(self, sent_at: float) -> None:
+        if self.reason is SLOW:
+            return  # the answer is probably on its way
         if not self.up or sent_at >= self.since:  # pings sent before the path came up do not count
             self.quality.record_loss()
 
@@ -367,25 +380,33 @@ class Path:
             self.ping_now(now)
         self._try_up(now)
 
-    def on_pong(self, number: int, now: float) -> float | None:
+    def on_pong(self, number: int, now: float, awake: float = NEVER) -> float | None:
         """Handle the authenticated reply to ping `number`.
+
+        awake: seconds for which the peer has been running without a pause.
 
         Return the time at which the ping was sent. Return None if the reply is unexpected or late, or if the path is
         disabled.
         """
+        if self.disabled is not None:
+            return None
         sent = self._in_flight.pop(number, None)
-        if sent is None or self.disabled is not None:
+        if sent is None:
+            if number in self._overdue:
+                self._on_late_pong(self._overdue.pop(number), awake, now)
             return None
         sent_at, address, main = sent
         if now - sent_at > self.timing.ping_timeout:
             if main:
                 self._count_lost(sent_at)
                 self._pongs_in_row = 0
+                self._on_late_pong(sent_at, awake, now)
             return None
         if address != self.address:
             self._use_address(address)
             main = True
         if main:
+            self._measure(now - sent_at, awake, now)
             self._count_answered(sent_at, now)
             self.answered_ping_at = max(self.answered_ping_at, sent_at)
             if self._pongs_in_row == 0:
@@ -401,6 +422,25 @@ class Path:
             self._skip_next_ping(now)
         self._try_up(now)
         return sent_at
+
+    def _measure(self, seconds: float, awake: float, now: float) -> None:
+        if seconds <= awake:  # otherwise the ping has waited for a paused peer
+            self.round_trip.record(seconds, now)
+            self.round_trip_at = now
+
+    def _on_late_pong(self, sent_at: float, awake: float, now: float) -> None:
+        """Measure a round trip that was too long. If all are, report the path as slow, and its pings as answered."""
+        self._measure(now - sent_at, awake, now)
+        if self.up or self.round_trip.value <= self.timing.ping_timeout:
+            return
+        if self.reason is not SLOW:
+            self.quality = Quality()
+            self._overdue = {number: at for number, at in self._overdue.items() if at > sent_at}
+        self.reason, self.reason_until = SLOW, now + _REASON_LIFE
+        for number in [number for number, at in self._overdue.items() if at < sent_at - self.timing.ping_timeout]:
+            del self._overdue[number]
+            self.quality.record_loss()
+        self.quality.record_answer(now - sent_at)
 
     def _use_address(self, address: Address) -> None:
         """Switch the path to another address, for example because a ping to it was answered."""

@@ -16,6 +16,7 @@ from transport.ids import LinkId, NodeId
 from transport.link.events import Address
 from transport.link.path import NEVER, Path
 from transport.link.quality import Grade
+from transport.link.stalls import StallWatch
 
 Route = tuple[LinkId, Address, int]  # link, address, largest UDP payload of the path
 
@@ -23,7 +24,18 @@ Route = tuple[LinkId, Address, int]  # link, address, largest UDP payload of the
 class Peer:
     """Tracks the paths to one node and selects those that carry data. Call `select_paths` after every path change."""
 
-    __slots__ = ("_all_routes", "_current", "_routes", "_turn", "mode", "node", "paths", "reselect_at", "selected")
+    __slots__ = (
+        "_all_routes",
+        "_current",
+        "_routes",
+        "_turn",
+        "mode",
+        "node",
+        "paths",
+        "reselect_at",
+        "selected",
+        "watch",
+    )
 
     def __init__(self, node: NodeId, mode: str) -> None:
         self.node = node
@@ -31,6 +43,7 @@ class Peer:
         self.paths: dict[LinkId, Path] = {}
         self.selected: list[Path] = []  # the paths that carry data now
         self.reselect_at = NEVER  # when a hold-down ends and the selection may change
+        self.watch = StallWatch(node)
         self._current: Path | None = None
         self._routes: list[Route] = []
         self._all_routes: list[Route] = []

@@ -16,6 +16,7 @@ class PathCode(StrEnum):
     DISABLED = "disabled"  # this node cannot use its own address
     WRONG_KEY = "wrong_key"
     WRONG_IDENTITY = "wrong_identity"
+    SLOW = "slow"  # the peer answers, but after the ping timeout
     LOSSY = "lossy"  # the path is up, or down for a moment
     LARGE_PACKETS_LOST = "large_packets_lost"  # the path is up
     TRAINS_FILTERED = "trains_filtered"  # the path is up
@@ -34,5 +35,6 @@ class PathReason(NamedTuple):
 NOT_YET = PathReason(PathCode.SILENT, "no response yet")
 SILENT = PathReason(PathCode.SILENT, "no response")
 REFUSED = PathReason(PathCode.REFUSED, "refused: no process is listening on that port")
+SLOW = PathReason(PathCode.SLOW, "answers take longer than the ping timeout")
 LOSSY = PathReason(PathCode.LOSSY, "many packets are lost")
 SINGLE = PathReason(PathCode.TRAINS_FILTERED, "a packet filter drops long packets: sending datagrams one by one")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from transport.ids import LinkId, NodeId
 from transport.link.events import Address, format_address
 from transport.link.path import Path
-from transport.link.reasons import LOSSY, SINGLE, PathCode, PathReason
+from transport.link.reasons import LOSSY, SINGLE, SLOW, PathCode, PathReason
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ def make_row(peer: NodeId, path: Path, local: Address | None, active: bool) -> P
 
 
 def _reason(path: Path) -> PathReason | None:
-    if path.is_lossy:  # first, because lost probes then prove nothing about their size
+    if path.is_lossy and path.reason is not SLOW:  # first, because lost probes then prove nothing about their size
         return LOSSY
     if path.up and path.mtu.blocked:
         return PathReason(PathCode.LARGE_PACKETS_LOST, f"packets of {path.mtu.size} bytes do not get through")

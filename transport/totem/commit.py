@@ -10,6 +10,7 @@ from __future__ import annotations
 from transport.ids import NodeId, RingId
 from transport.totem.context import RingContext
 from transport.totem.joins import CommitToken, Entry
+from transport.totem.route import choose_route
 from transport.totem.stats import Send
 from transport.totem.views import Views
 
@@ -26,6 +27,7 @@ class Commit:
         "own",
         "resend_at",
         "ring_id",
+        "route",
         "successor",
         "token",
     )
@@ -36,9 +38,9 @@ class Commit:
         self.ring_id: RingId = token.ring_id
         self.members = token.members
         self.incarnations = {entry.node: entry.incarnation for entry in token.entries}
-        index = self.members.index(ctx.me)
-        self.successor = self.members[(index + 1) % len(self.members)]
-        token.entries[index] = self.own = own
+        self.route = token.route
+        self.successor = self.route[(self.route.index(ctx.me) + 1) % len(self.route)]
+        token.entries[self.members.index(ctx.me)] = self.own = own
         self.frame = b""
         self.lost_at = now + ctx.config.token
         self.resend_at = now
@@ -57,13 +59,13 @@ class Commit:
 
     def is_second_round(self, token: CommitToken) -> bool:
         """Return True if `token` is this phase's commit token on its second rotation, with all entries filled in."""
-        index = self.members.index(self._ctx.me)
+        me = self._ctx.me
         return (
             token.ring_id == self.ring_id
-            and token.members == self.members
-            and token.hop == index + len(self.members)
+            and token.route == self.route
+            and token.hop == self.route.index(me) + len(self.route)
             and all(entry.filled for entry in token.entries)
-            and token.entries[index] == self.own
+            and token.entries[self.members.index(me)] == self.own
         )
 
 
@@ -74,7 +76,16 @@ def issue_commit_token(ctx: RingContext, views: Views, clique: tuple[NodeId, ...
         offer = views.offers.get(node)
         entries.append(Entry(node, views.incarnation(node), offer.stamp if offer is not None else 0))
     ctx.stats.commits += 1
-    return CommitToken(RingId(seq, ctx.me, ctx.incarnation), 0, entries)
+    route = plan_route(ctx, views, clique)
+    return CommitToken(RingId(seq, ctx.me, ctx.incarnation), 0, entries, () if route == clique else route)
+
+
+def plan_route(ctx: RingContext, views: Views, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
+    """Return the route that this node, as the representative, gives to a ring of these members.
+
+    It is the order of the ids if any member can follow no other. Each member has reported that with its offer.
+    """
+    return choose_route(members, ctx.sites) if views.follow_routes.issuperset(members) else members
 
 
 def matches_offer(token: CommitToken, me: NodeId, clique: tuple[NodeId, ...], views: Views) -> bool:
@@ -84,6 +95,6 @@ def matches_offer(token: CommitToken, me: NodeId, clique: tuple[NodeId, ...], vi
     """
     return (
         token.members == clique
-        and token.hop == token.members.index(me)
+        and token.hop == token.route.index(me)
         and all(views.incarnation(entry.node) == entry.incarnation for entry in token.entries)
     )

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from transport.config import TotemConfig
 from transport.core import Entropy, Log
 from transport.events import Beat, ConfigurationChange, Delivery, Persist, Progress
+from transport.floor import Floor
 from transport.ids import NodeId, RingId
 from transport.totem.packing import Backlog, Unpacker
 from transport.totem.ring import Ring
@@ -22,8 +23,11 @@ DEFAULT_FRAME = 1300  # bytes per Totem frame until the link layer reports its b
 class RingContext:
     """The state shared by all parts of one node's Totem core.
 
-    nodes: the configured nodes and their votes, this node included.
-    name:  returns a node's name for log lines.
+    nodes:    the configured nodes and their votes, this node included.
+    name:     returns a node's name for log lines.
+    sites:    the site of each configured node that has one.
+    rotation: the token's rotation without rests or load. It is exact at the member that lets the token rest, and too
+              low at the others. It outlives a ring, because a ring that is too slow ends within a few rotations.
     """
 
     me: NodeId
@@ -38,6 +42,8 @@ class RingContext:
     stats: Stats = field(default_factory=Stats)
     frame_budget: int = DEFAULT_FRAME
     name: Callable[[NodeId], str] = "n{}".format
+    sites: dict[NodeId, str] = field(default_factory=dict)
+    rotation: Floor = field(default_factory=Floor)
 
     def format_names(self, nodes: Iterable[NodeId]) -> str:
         return ", ".join(self.name(node) for node in nodes)

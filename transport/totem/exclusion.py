@@ -1,7 +1,8 @@
 """Delays any ring that excludes members of the previous ring until those members' quorum leases have expired.
 
 A node's quorum lease is renewed by acknowledgements from other nodes, called *echoes*. Node Q sends an echo to node X
-in two ways: by forwarding a token or commit token of a ring that contains X, or by sending X a pong with the ring id.
+by forwarding a token or commit token of a ring that contains X, or by sending X a pong with the ring id, or a promise
+(clusterd/node/standby.py).
 
 T_excl is the exclusion time. X's lease ends at most 0.8 * T_excl after X sent the message that Q acknowledged. After
 its last echo to X, Q waits for T_excl before it installs a ring without X. By then, X's lease has expired. Q need not
@@ -70,6 +71,11 @@ class Echoes:
         if last is None or last[1] != incarnation or at > last[0]:
             self._last[node] = (at, incarnation)
 
+    def forget_if_gone(self, node: NodeId, views: Views) -> None:
+        """Delete the last echo to `node` if its lease has ended with its process. Call this before its view is lost."""
+        if node in self._last and self._is_void(node, views):
+            del self._last[node]
+
     def install_allowed_at(self, members: Iterable[NodeId], views: Views, exclusion: float) -> float:
         """Return the earliest time at which a ring of `members` may be installed.
 
@@ -79,19 +85,17 @@ class Echoes:
         exclusion: how many seconds to wait after this node last renewed an excluded node's lease.
         """
         inside = set(members)
-        when = 0.0
-        for node, (at, incarnation) in self._last.items():
-            if node in inside:
-                continue
-            view = views.table.get(node)
-            # If the echoed incarnation is unknown, an announced leave counts only if it was received after the echo. An
-            # older one may come from a predecessor of the echoed process.
-            known = view is not None and (
-                incarnation == view.incarnation if incarnation is not None else view.received_at >= at
-            )
-            if view is not None and view.left and known:
-                continue
-            if incarnation is not None and views.is_replaced(node, incarnation, at):
-                continue
-            when = max(when, at + exclusion)
-        return when
+        waits = [at for node, (at, _) in self._last.items() if node not in inside and not self._is_void(node, views)]
+        return max(waits) + exclusion if waits else 0.0
+
+    def _is_void(self, node: NodeId, views: Views) -> bool:
+        """Return True if the process that got the last echo to `node` has left or was replaced."""
+        (at, incarnation), view = self._last[node], views.table.get(node)
+        # If the echoed incarnation is unknown, an announced leave counts only if it was received after the echo. An
+        # older one may come from a predecessor of the echoed process.
+        known = view is not None and (
+            incarnation == view.incarnation if incarnation is not None else view.received_at >= at
+        )
+        if view is not None and view.left and known:
+            return True
+        return incarnation is not None and views.is_replaced(node, incarnation, at)

@@ -10,7 +10,8 @@ cases:
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass
+from bisect import bisect_right
+from dataclasses import dataclass, field
 from functools import lru_cache
 from itertools import compress, pairwise
 
@@ -20,6 +21,7 @@ from transport.ids import MAX_RING_MEMBERS, NO_RING, NodeId, RingId
 from transport.totem.messages import COMMIT, JOIN, pack_ring, unpack_ring
 
 GATHERING = 1
+FOLLOWS_ROUTES = 2
 _HEAD = struct.Struct("!BBHQBB")
 _ROW = struct.Struct("!BIIIHHBB")
 _KNOWN = 1
@@ -30,6 +32,8 @@ VOTES_MAX = 0xFFFF
 """The highest number of votes that a row can contain. Only clique selection caps votes at this value; the quorum
 calculation does not."""
 _SEQ_MAX = 1 << 62
+_EXCLUSIONS = (0.0, *(0.01 * 2 ** (step / 16) for step in range(254)))
+"""The seconds of T_excl that the values 1 to 255 of an entry's byte `filled` stand for. Version 0.3.0 writes 1."""
 _ODD = bytes(char & 1 for char in range(256))  # maps the characters "0" and "1" to the bytes 0 and 1
 
 
@@ -71,8 +75,9 @@ class View:
 class Join:
     """A join message, which carries its sender's view of the cluster and the ring members that it proposes.
 
-    max_seq: the highest ring seq the sender has seen.
-    clique:  sorted ids of the proposed members, or of the current members if the sender is not gathering.
+    max_seq:        the highest ring seq the sender has seen.
+    clique:         sorted ids of the proposed members, or of the current members if the sender is not gathering.
+    follows_routes: the sender accepts a commit token with a route. Version 0.3.0 drops it as malformed.
     """
 
     sender: NodeId
@@ -80,6 +85,7 @@ class Join:
     max_seq: int
     clique: tuple[NodeId, ...]
     views: dict[NodeId, View]
+    follows_routes: bool = False
 
     def encode(self, now: float) -> bytes:
         """Encode the join message.
@@ -103,7 +109,8 @@ class Join:
 
         rings = sorted({v.ring for v in self.views.values()} | {v.primary for v in self.views.values()})
         index_of = {ring: i for i, ring in enumerate(rings)}
-        out = Writer().u8(JOIN).u8(GATHERING if self.gathering else 0).u16(self.sender).u64(self.max_seq)
+        flags = (GATHERING if self.gathering else 0) | (FOLLOWS_ROUTES if self.follows_routes else 0)
+        out = Writer().u8(JOIN).u8(flags).u16(self.sender).u64(self.max_seq)
         out.u8(len(ids)).u8(len(rings))
         for node in ids:
             out.u16(node)
@@ -167,7 +174,8 @@ class Join:
             raise WireError("join: trailing bytes, or a bit set for an unlisted node")
         if sender not in views:
             raise WireError("join: the sender's own row is missing")
-        return cls(sender, bool(flags & GATHERING), max_seq, tuple(sorted(_decode_bitmap(ids, clique_bits))), views)
+        clique = tuple(sorted(_decode_bitmap(ids, clique_bits)))
+        return cls(sender, bool(flags & GATHERING), max_seq, clique, views, bool(flags & FOLLOWS_ROUTES))
 
 
 @dataclass(slots=True)
@@ -182,6 +190,7 @@ class Entry:
     stable:      the sequence number up to which all members of the old ring are known to have all messages.
     obligations: a bitmap of the old ring's members, in node id order. The member has confirmed that it has all messages
                  from the marked nodes. It must deliver those messages even after a gap in the sequence.
+    exclusion:   the member's T_excl in seconds (exclusion.py), which the encoding rounds down; 0 if unknown.
     """
 
     node: NodeId
@@ -193,31 +202,42 @@ class Entry:
     high: int = 0
     stable: int = 0
     obligations: int = 0
+    exclusion: float = field(default=0.0, compare=False)
 
 
 @dataclass(slots=True)
 class CommitToken:
-    """The token that sets up a new ring. Its encoded size is 21 bytes plus 57 per member.
+    """The token that sets up a new ring. Its encoded size is 21 bytes plus 57 per member, or 59 with `by_site`.
 
     It circulates twice: first to collect an entry from each member, then to distribute all entries to all members.
 
-    hop: increases by 1 each time the token is passed on. In a ring of n members, member i receives the token at hops i
-         and i + n.
+    hop:     increases by 1 each time the token is passed on. In a ring of n members, the member at place i of the route
+             receives the token at hops i and i + n.
+    entries: in the order of the node ids.
+    by_site: the route (route.py); empty if it is the order of the ids.
     """
 
     ring_id: RingId
     hop: int
     entries: list[Entry]
+    by_site: tuple[NodeId, ...] = ()
 
     @property
     def members(self) -> tuple[NodeId, ...]:
         return tuple(entry.node for entry in self.entries)
 
+    @property
+    def route(self) -> tuple[NodeId, ...]:
+        return self.by_site or self.members
+
     def encode(self) -> bytes:
         out = Writer().u8(COMMIT).u8(0).raw(pack_ring(self.ring_id)).u32(self.hop).u8(len(self.entries))
         for e in self.entries:
-            out.u16(e.node).u32(e.incarnation).u32(e.stamp).u8(1 if e.filled else 0).raw(pack_ring(e.old_ring))
+            filled = bisect_right(_EXCLUSIONS, e.exclusion) if e.filled else 0
+            out.u16(e.node).u32(e.incarnation).u32(e.stamp).u8(filled).raw(pack_ring(e.old_ring))
             out.u64(e.aru).u64(e.high).u64(e.stable).u64(e.obligations)
+        for node in self.by_site:
+            out.u16(node)
         return out.done()
 
     @classmethod
@@ -235,10 +255,15 @@ class CommitToken:
             aru, high, stable, obligations = read.u64(), read.u64(), read.u64(), read.u64()
             if not stable <= aru <= high <= _SEQ_MAX:
                 raise WireError("commit token: stable, aru and high seq are not in order")
-            entries.append(Entry(node, incarnation, stamp, filled != 0, old_ring, aru, high, stable, obligations))
+            entry = Entry(node, incarnation, stamp, filled != 0, old_ring, aru, high, stable, obligations)
+            entry.exclusion = _EXCLUSIONS[max(0, filled - 1)]
+            entries.append(entry)
+        by_site = tuple(read.u16() for _ in range(count)) if read.left else ()
         read.expect_end()
         if any(a.node >= b.node for a, b in pairwise(entries)) or entries[0].node == 0:
             raise WireError("commit token: members are not in order")
         if ring_id.rep != entries[0].node:
             raise WireError("commit token: the representative is not the lowest member")
-        return cls(ring_id, hop, entries)
+        if by_site and (by_site[0] != ring_id.rep or sorted(by_site) != [entry.node for entry in entries]):
+            raise WireError("commit token: the route does not lead from the representative through all members")
+        return cls(ring_id, hop, entries, by_site)

@@ -14,10 +14,12 @@ This node joins a ring only if all of these conditions hold:
 
 from __future__ import annotations
 
+from math import inf
+
 from transport.errors import WireError
 from transport.events import ConfigurationChange
 from transport.ids import NO_RING, NodeId, RingId
-from transport.totem.commit import Commit, issue_commit_token, matches_offer
+from transport.totem.commit import Commit, issue_commit_token, matches_offer, plan_route
 from transport.totem.context import Installed, RingContext
 from transport.totem.exclusion import Echoes, ExclusionTime
 from transport.totem.gather import SUSPENSION_MAX, Gather, SuspendedNodes
@@ -109,6 +111,14 @@ class Membership:
         self._echoes.record(peer, incarnation, now)
         return installed.ring_id
 
+    def promise(self, peer: NodeId, ring_id: RingId, now: float) -> bool:
+        """Record an echo to a member of the last installed ring. Return False if that ring is not `ring_id`."""
+        installed = self.installed
+        if installed is None or installed.ring_id != ring_id or peer not in installed.incarnations:
+            return False
+        self._echoes.record(peer, installed.incarnations[peer], now)
+        return True
+
     # Joins
 
     def on_join(self, sender: NodeId, join: Join, now: float) -> None:
@@ -166,7 +176,7 @@ class Membership:
         views[ctx.me] = own
         clique = self.phase.clique if isinstance(self.phase, Gather) else self.members
         clique = tuple(node for node in clique if node in ctx.nodes)
-        return Join(ctx.me, gathering, max(self.reserve.seen, self._attempted_seq), clique, views)
+        return Join(ctx.me, gathering, max(self.reserve.seen, self._attempted_seq), clique, views, follows_routes=True)
 
     def other_nodes(self) -> tuple[NodeId, ...]:
         return tuple(node for node in sorted(self.ctx.nodes) if node != self.ctx.me)
@@ -315,6 +325,7 @@ class Membership:
             self._record_echoes(self._current_incarnations(), phase.ring.forwarded_at)
         self.views.on_own_change()
         ctx.stats.gathers += 1
+        ctx.stats.commits_failed += isinstance(phase, Commit | Recovery)
         last = f" (ring {self.ring_id})" if self.installed is not None else ""
         self._enter(Gather(ctx, self.views, base, reason, now), f"gather: {reason}{last}")
         if self.may_hold_down:
@@ -459,7 +470,7 @@ class Membership:
         ctx = self.ctx
         self._attempted_seq = token.ring_id.seq
         self.reserve.observe(token.ring_id.seq)
-        commit = Commit(ctx, token, make_entry(ctx, self.installed, self.views.own.stamp), now)
+        commit = Commit(ctx, token, make_entry(ctx, self.installed, self.views.own.stamp, self.exclusion.current), now)
         self._enter(commit, f"commit: ring {token.ring_id} with {ctx.format_names(token.members)}")
         if len(token.members) == 1:
             self.install_ring(Recovery(ctx, self.installed, commit, now), now)
@@ -513,7 +524,11 @@ class Membership:
         joined = tuple(node for node, incarnation in incarnations.items() if before.get(node) != incarnation)
         left = tuple(node for node, incarnation in before.items() if incarnations.get(node) != incarnation)
         members, together = ring.members, recovery.transitional
-        regular = ConfigurationChange(True, ring.ring_id, members, joined, left, together, incarnations)
+        sent_at = -inf if ring.forwarded_at is None else ring.forwarded_at
+        shortest = min(entry.exclusion for entry in recovery.entries)
+        regular = ConfigurationChange(
+            True, ring.ring_id, members, joined, left, together, incarnations, sent_at, shortest
+        )
         recovery.deliver_old_ring(regular)
         if ring.others:
             assert ring.aru_cap is not None, "ring installed before this node was ready"
@@ -555,13 +570,26 @@ class Membership:
         """Delete the membership state of nodes that are no longer configured.
 
         Return True if any of them belongs to the current ring or to the ring being formed. The times of their last
-        lease renewals are kept (exclusion.py), because a removed node may use its quorum lease until it expires.
+        lease renewals are kept (exclusion.py), because a removed node that still runs may use its quorum lease.
         """
         for node in nodes:
+            self._echoes.forget_if_gone(node, self.views)
             self.views.forget_node(node)
             self._lost.discard(node)
             self.hold_downs.forget_node(node)
         return bool(self._current_incarnations().keys() & set(nodes))
+
+    def gather_if_route_differs(self, now: float) -> None:
+        """Form a new ring if this node is the representative, and would now choose another route.
+
+        This happens at once, so that a changed configuration is confirmed only in a ring that has its route.
+        """
+        phase = self.phase
+        if isinstance(phase, Gather):
+            return
+        route = phase.route if isinstance(phase, Commit) else phase.ring.route
+        if route[0] == self.ctx.me and route != plan_route(self.ctx, self.views, tuple(sorted(route))):
+            self.enter_gather("the sites of the nodes have changed", now)
 
     def gather_if_token_lost(self, now: float) -> bool:
         """Start gathering and return True if the token or commit token is overdue."""
@@ -578,5 +606,6 @@ class Membership:
             seen = f", last received from {self.ctx.name(self.token_from)}" if self.token_from else ""
             reason = f"token lost on ring {phase.ring.ring_id}: not received for {wait:g} s{seen}"
         self.ctx.stats.tokens_lost += 1
+        self.ctx.stats.commits_lost += not isinstance(phase, Operational)
         self.enter_gather(reason, now)
         return True

@@ -38,6 +38,7 @@ MAX_WAITING = 3  # members to which a claim is sent directly; if more are waitin
 REST_WINDOWS = 2  # windows of stable messages after which a rest ends, because only the token lets others release them
 WANT_INTERVAL = 0.005  # seconds before a want is repeated; doubles each time
 BEAT_SPACING = 0.010
+LIGHT = 16384  # bytes; a rotation with more shows the load rather than the distance
 LAG_WARNING = 2048  # messages; a member that lags by this many for LAG_TIME is logged
 LAG_TIME = 1.0
 LAG_LOG_EVERY = 10.0
@@ -202,6 +203,9 @@ class Operational:
         sent_at = ring.forwarded_at
         ring.start_visit(now)
         if sent_at is not None:
+            if token.fcc <= LIGHT:
+                rested = 0.0 if ring.last_sender() == ring.me else ring.hold
+                self._ctx.rotation.record(max(0.0, now - sent_at - rested), now)
             took = ring.max_rotation_time
             if token.token_seq <= self._first_rest_seq - len(ring.members):  # the first round, without rests
                 self._rotation = took
@@ -374,7 +378,7 @@ class Operational:
         if sent is None or holder in (0, ring.me) or sent < self._others_until:  # the token does not rest
             return self._expected_return()
         count = len(ring.members)
-        hops = (ring.members.index(holder) - ring.index) % count
+        hops = (ring.route.index(holder) - ring.turn) % count
         return sent + self._rotation * (hops - 1) / count
 
     def _send_want(self, now: float) -> None:

@@ -65,7 +65,9 @@ class Recovery:
         self._commit = commit
         self.entries = commit.token.entries
         self.incarnations = commit.incarnations
-        self.ring = Ring(ctx.me, commit.ring_id, commit.members, ctx.config, ctx.frame_budget, ctx.out, ctx.stats, now)
+        self.ring = Ring(
+            ctx.me, commit.ring_id, commit.members, ctx.config, ctx.frame_budget, ctx.out, ctx.stats, now, commit.route
+        )
         # In its second round, the commit token is resent until there is evidence that the successor has it.
         self.commit_resend_at: float | None = commit.resend_at
         self.transitional: tuple[NodeId, ...] = (ctx.me,)
@@ -269,12 +271,12 @@ def is_contradictory(entry: Entry, old: Installed, entries: list[Entry]) -> bool
     )
 
 
-def make_entry(ctx: RingContext, old: Installed | None, stamp: int) -> Entry:
+def make_entry(ctx: RingContext, old: Installed | None, stamp: int, exclusion: float) -> Entry:
     """Return this node's entry for a commit token, which describes what it received in its old ring.
 
     From now until recovery ends, the old ring accepts messages only through recovery.
     """
-    entry = Entry(ctx.me, ctx.incarnation, stamp, filled=True)
+    entry = Entry(ctx.me, ctx.incarnation, stamp, filled=True, exclusion=exclusion)
     if old is not None:
         window = old.ring.window
         entry.old_ring = old.ring_id

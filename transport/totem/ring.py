@@ -59,7 +59,11 @@ class Source(Protocol):
 
 
 class Ring:
-    """A member's state on one ring. Frames to send are appended to `out` in order."""
+    """A member's state on one ring. Frames to send are appended to `out` in order.
+
+    members: sorted by id, like `arus` and `claims`. `index` is this member's place in them.
+    route:   the members in the order in which the token passes them (route.py). `turn` is this member's place in it.
+    """
 
     __slots__ = (
         "_accelerated",
@@ -106,12 +110,14 @@ class Ring:
         "resend_frame",
         "ring_id",
         "rotation_time",
+        "route",
         "safe_seq",
         "seq",
         "stable",
         "submitted",
         "successor",
         "token_seq",
+        "turn",
         "visit_bytes",
         "window",
         "wire_id",
@@ -127,6 +133,7 @@ class Ring:
         out: deque[Send],
         stats: Stats,
         now: float,
+        route: tuple[NodeId, ...] = (),
     ) -> None:
         count = len(members)
         self.me = me
@@ -134,7 +141,9 @@ class Ring:
         self.wire_id = pack_ring(ring_id)
         self.members = members
         self.index = members.index(me)
-        self.successor = members[(self.index + 1) % count]
+        self.route = route or members
+        self.turn = self.route.index(me)
+        self.successor = self.route[(self.turn + 1) % count]
         self.others = tuple(node for node in members if node != me)
         self.frame_budget = frame_budget
         self.window = Window()
@@ -235,7 +244,7 @@ class Ring:
             or token.token_seq <= self.token_seq
             or (self.arrived is not None and token.token_seq <= self.arrived.token_seq)
             or len(token.arus) != count
-            or (token.token_seq - 1 - self.index) % count  # another member's turn
+            or (token.token_seq - 1 - self.turn) % count  # another member's turn
             or token.token_seq > self.token_seq + count
             or not self.seq <= token.seq <= self.window.aru + SPAN
         ):

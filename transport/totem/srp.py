@@ -94,8 +94,19 @@ class Srp:
         return self._membership.members
 
     @property
+    def route(self) -> tuple[NodeId, ...]:
+        """The same members, in the order in which the token passes them."""
+        installed = self._membership.installed
+        return installed.ring.route if installed is not None else ()
+
+    @property
     def stats(self) -> Stats:
         return self._ctx.stats
+
+    @property
+    def rotation(self) -> float:
+        """Seconds that the token needs for this ring without load; 0.0 if that has not been measured."""
+        return self._ctx.rotation.value if len(self.members) > 1 else 0.0
 
     @property
     def left(self) -> bool:
@@ -126,6 +137,12 @@ class Srp:
         stats = self._ctx.stats
         slow = SLOW_TOKENS if len(self._ctx.nodes) > MANY_NODES else 1
         return stats.answered + stats.returned + stats.tokens_resent // slow
+
+    @property
+    def seq(self) -> int:
+        """The highest sequence number that this node knows in the current ring."""
+        installed = self._membership.installed
+        return installed.ring.seq if installed is not None else 0
 
     def lag(self, member: NodeId) -> int:
         """Return how many messages of the current ring a member may lack, or 0 if the member is not in the ring."""
@@ -303,21 +320,31 @@ class Srp:
     def leave(self, now: float) -> None:
         """Announce that this node is leaving, so that the other nodes can continue immediately.
 
-        The announcement is sent twice. Nothing is sent or delivered afterwards.
+        The announcement is sent twice. Nothing else is sent or delivered afterwards.
         """
         if self._leaving:
             return
         self._leaving, self._running = True, False
         self._on_input()
-        membership, out = self._membership, self._ctx.out
-        membership.views.own.left = True
-        membership.views.on_own_change()
-        out.clear()
-        others = membership.other_nodes()
-        if others:
-            frame = membership.make_join(True, now).encode(now)
-            out.extend(Send(others, frame, "join", redundant=True) for _ in range(2))
+        self._membership.views.own.left = True
+        self._membership.views.on_own_change()
+        self._ctx.out.clear()
+        for _ in range(2):
+            self.repeat_leave(now)
         self._ctx.log.debug(f"totem: leaving ring {self.ring_id}")
+
+    def repeat_leave(self, now: float) -> None:
+        """Send the announcement of `leave` once more. Do nothing unless this node has left."""
+        others = self._membership.other_nodes()
+        if self._leaving and others:
+            self._on_input()
+            self._ctx.out.append(
+                Send(others, self._membership.make_join(True, now).encode(now), "join", redundant=True)
+            )
+
+    def promise(self, peer: NodeId, ring_id: RingId, now: float) -> bool:
+        """Form no ring without `peer` for T_excl. Return False instead unless `ring_id` is the last ring of both."""
+        return self._membership.promise(peer, ring_id, now)
 
     def persisted(self, receipt: int, now: float) -> None:
         """Record that the write requested by a Persist event is complete."""
@@ -348,6 +375,14 @@ class Srp:
         if own.votes != votes and self._running:
             membership.publish_view(now)
 
+    def set_sites(self, sites: dict[NodeId, str], now: float) -> None:
+        """Set the site of each node that has one. A new ring forms if that changes the token's route (route.py)."""
+        self._check_overdue(now)
+        self._on_input()
+        self._ctx.sites = sites
+        if self._running:
+            self._membership.gather_if_route_differs(now)
+
     def extend_exclusion(self, seconds: float, now: float) -> None:
         """Temporarily wait at least `seconds` before excluding silent nodes from the ring.
 
@@ -356,6 +391,11 @@ class Srp:
         exclusion = self._membership.exclusion
         exclusion.extend(seconds)
         exclusion.reduce(self._ctx.config.token, now)
+
+    def exclusion(self, now: float) -> float:
+        """Return the longest exclusion time on which a quorum lease of another node may rely, in seconds."""
+        time = self._membership.exclusion
+        return max(time.current, time.longer if now < time.until else 0.0)
 
     def set_exclusion_times(self, shortest: float, longest: float, now: float) -> None:
         """Adapt the timers to the members' exclusion times.

@@ -32,6 +32,7 @@ class Stats:
     tokens_ignored: int = 0  # resent tokens, or tokens from another ring
     tokens_resent: int = 0
     tokens_lost: int = 0
+    commits_lost: int = 0  # the part of `tokens_lost` that was lost before its ring was installed
     rests: int = 0
     wants_sent: int = 0
     progress_sent: int = 0
@@ -52,6 +53,7 @@ class Stats:
     joins_ignored: int = 0  # outdated, or from an earlier incarnation
     gathers: int = 0
     commits: int = 0  # commit tokens issued
+    commits_failed: int = 0  # rings that were given up before their installation, for any reason
     recoveries: int = 0
     recoveries_with_messages: int = 0
     recovered: int = 0  # old messages resent on a new ring

@@ -114,6 +114,7 @@ def _plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> N
         amend.set_key(draft, f"quorum.{key}", None)
     device_section.remove_device(draft)
     amend.set_node(draft, node, "quorum_votes", "1")
+    amend.clear_sleep(draft, node)
     lost = tuple(sorted(old[node].keys() - found.keys()))
     for link in lost:
         amend.remove_link(draft, link)

@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import cast
 
 from cfs.tree.entries import StateImage
-from clusterd.admin import create, discovery, guests, leave, storages
+from clusterd.admin import create, discovery, leave, storages
 from clusterd.admin.backup import access, new_host, restored_tree
 from clusterd.admin.backup.access import Revived
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.backup.new_host import NewHost, OldArbiter
 from clusterd.admin.backup.origin import Origin, Verification
+from clusterd.admin.belongings import read_belongings
 from clusterd.admin.membership import Member
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes import service
@@ -176,7 +177,7 @@ def _describe_limits(paths: NodePaths, arbiter: OldArbiter | None, held: list[in
         yield f"these guests are held, because the original cluster may still run them: {join_first(held)}"
     if held and proxmox.is_installed():
         yield _PROXMOX_STARTS
-    if create.standalone_config(paths) and (own := guests.find_guests(paths, create.node_names(paths)).own):
+    if create.standalone_config(paths) and (own := [*read_belongings(paths, create.node_names(paths)).guests]):
         yield f"the files of this host's own guests are quarantined, which stops them: {join_first(own)}"
 
 

@@ -36,6 +36,7 @@ from clusterd.paths import (
     SESSION_SALT,
     certificate_path,
     hold_path,
+    is_planned_work,
     key_path,
     node_of,
 )
@@ -92,7 +93,7 @@ def build_tree(backup: Backup) -> StateImage:
     """Build the restored cluster's tree. Raises Failed if the backup's files do not form a valid tree."""
     entries: dict[str, Entry] = {}
     for path, file in without_keys(backup).files.items():
-        if path.partition("/")[0] != CONFIGURATION:
+        if path.partition("/")[0] != CONFIGURATION and not is_planned_work(path):
             kind = DIRECTORY if file.directory else FILE
             content = _without_root_keys(backup) if path == AUTHORIZED_KEYS else file.data
             entries[path] = make_entry(

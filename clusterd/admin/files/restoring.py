@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, TypedDict
 from clusterd.admin.backup import access
 from clusterd.client import ClientError, Conflict, Denied, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
 from clusterd.jobs.comparing import compare, current_entries
-from clusterd.paths import CONFIGURATION, HELD_GUESTS, LEASES, LOCKS
+from clusterd.paths import CONFIGURATION, HELD_GUESTS, LEASES, LOCKS, is_planned_work
 
 if TYPE_CHECKING:
     from cfs.log.dropped_tail import DiscardedEntry
@@ -180,12 +180,15 @@ def _is_unchanged(client: Client, kept: DiscardedEntry, entry: Entry | None) -> 
 def exclusion_reason(path: str, named: Iterable[str]) -> str:
     """Return the reason why a file must not be restored, or "" if it may be.
 
-    Locks are never restored. corosync.conf and any file that can grant access are restored only if listed in `named`.
+    Locks and records of planned work are never restored. corosync.conf and any file that can grant access are restored
+    only if listed in `named`.
     """
     if path in (CONFIGURATION, f"{CONFIGURATION}.new") and path not in named:
         return "it would change the cluster's configuration; to restore it, name its path in the command"
     if path.startswith((f"{LOCKS}/", f"{LEASES}/", f"{HELD_GUESTS}/")) or path == LEASES:
         return "an old lock"
+    if is_planned_work(path):
+        return "a record of earlier maintenance or sleep"
     if path not in named and not access.is_ordinary(path):
         return "it could bring back a revoked secret or right; to restore it, name its path in the command"
     return ""

@@ -7,6 +7,7 @@ make root kill any process. The file is therefore trusted only if it belongs to 
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import select
@@ -74,16 +75,27 @@ def is_running(paths: NodePaths, name: str) -> bool:
     return _pid(paths, name) is not None
 
 
-def stop_process(paths: NodePaths, name: str) -> None:
+def stop_process(paths: NodePaths, name: str, number: int = signal.SIGTERM) -> None:
     """Stop the process and wait until it has exited. Do nothing if it is not running. Raises Failed."""
     pid = _pid(paths, name)
     if pid is not None:
-        terminate(pid, name, lambda: _pid(paths, name) == pid)
+        terminate(pid, name, lambda: _pid(paths, name) == pid, number)
     _file(paths, name).unlink(missing_ok=True)
 
 
-def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
-    """Send SIGTERM to a process and wait until it has exited. Raises Failed.
+def send_if_handled(paths: NodePaths, name: str, number: int) -> bool:
+    """Send a signal to the process. Return False instead if it is not running, or has no handler for the signal."""
+    if (pid := _pid(paths, name)) is None:
+        return False
+    with contextlib.suppress(ProcessLookupError, FileNotFoundError), os.fdopen(kernel.open_process(pid)) as handle:
+        if _pid(paths, name) == pid and int(_read_status(pid, "SigCgt"), 16) >> (number - 1) & 1:
+            kernel.send_signal(handle.fileno(), number)
+            return True
+    return False
+
+
+def terminate(pid: int, name: str, is_expected: Callable[[], bool], number: int = signal.SIGTERM) -> None:
+    """Send a signal to a process and wait until it has exited. Raises Failed.
 
     is_expected: returns True if `pid` is the process to stop. It is called after a handle to the process has been
                  opened, so that a reused id cannot redirect the signal.
@@ -95,7 +107,7 @@ def terminate(pid: int, name: str, is_expected: Callable[[], bool]) -> None:
     try:
         if not is_expected():
             return
-        kernel.send_signal(handle, signal.SIGTERM)
+        kernel.send_signal(handle, number)
         poll = select.poll()
         poll.register(handle, select.POLLIN)
         if not poll.poll(STOP_TIMEOUT * 1000):
@@ -122,8 +134,11 @@ def _pid(paths: NodePaths, name: str) -> int | None:
 
 def user_of(pid: int) -> int:
     """Return the user id of a process. Raises OSError."""
-    status = Path(f"/proc/{pid}/status").read_text()
-    return int(status.partition("\nUid:")[2].split()[0])
+    return int(_read_status(pid, "Uid"))
+
+
+def _read_status(pid: int, key: str) -> str:
+    return Path(f"/proc/{pid}/status").read_text().partition(f"\n{key}:")[2].split()[0]
 
 
 def _file(paths: NodePaths, name: str) -> Path:

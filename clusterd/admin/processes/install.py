@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import clusterd
-from clusterd.admin.processes import replaced_units
+from clusterd.admin.processes import replaced_units, update_tools
 from clusterd.admin.processes.service import has_systemd, systemctl
 from clusterd.admin.report import ReportStep
 from clusterd.auth.credentials import WEB_USER
@@ -92,10 +92,11 @@ def install(
         report(f"{DEFAULT_CONFIG.parent} and {DEFAULT_STATE} now belong to {USER}")
     _commands(target, programs, report)
     for path, text in _texts(target, scripts):
-        replaced_units.write_file(target.at(path), text)
+        replaced_units.write_file(target.at(path), text, 0o755 if path.parent == update_tools.HOOKS else 0o644)
     pages(str(target.at(target.prefix / "share/man")), programs)
     report(f"installed manual pages and completion for {', '.join(scripts)} in {target.prefix}/share")
     report(f"installed alert rules for Prometheus and a dashboard for Grafana in {target.prefix / SHARED}")
+    report("configured needrestart and unattended-upgrades to leave guests alone, and to restart one node at a time")
     if target.staging:
         return
     if replaced_units.PROGRAM in programs and (units := replaced_units.replace_units()):
@@ -126,7 +127,7 @@ def uninstall(target: InstallTarget, report: ReportStep) -> None:
             page.unlink()
     if not target.staging and has_systemd():
         systemctl("daemon-reload")
-    report("removed commands, systemd units, manual pages, completion and files for monitoring")
+    report("removed commands, systemd units, manual pages, completion, and files for monitoring and updates")
 
 
 def list_installed(target: InstallTarget) -> dict[str, str]:
@@ -185,6 +186,7 @@ def create_users(report: ReportStep) -> None:
             options = ["--system", "--user-group", "--no-create-home", "--home-dir", home]
             _run("useradd", *options, "--shell", "/usr/sbin/nologin", name)
             report(f"created user {name}")
+    _run("groupadd", "--force", "--system", "kvm")  # a guest's unit needs it, and a host without udev lacks it
 
 
 def _check_daemon_user() -> None:
@@ -234,7 +236,8 @@ _COMPLETION = {
 
 
 def _texts(target: InstallTarget, scripts: dict[str, str]) -> Iterator[tuple[Path, str]]:
-    """Yield (installed path, content) for each systemd unit, completion script and monitoring file."""
+    """Yield (installed path, content) for each systemd unit, completion script, and file for other programs."""
+    yield from update_tools.list_files(target.prefix / "bin")
     for unit in _units():
         yield Path("/etc/systemd/system", unit.name), unit.read_text().replace("@BINDIR@", str(target.programs))
     for shell, script in scripts.items():

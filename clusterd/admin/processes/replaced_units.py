@@ -60,12 +60,12 @@ def replace_units() -> list[str]:
     return changed
 
 
-def write_file(path: Path, text: str) -> None:
+def write_file(path: Path, text: str, mode: int = 0o644) -> None:
     """Atomically write a unit, or another installed file that all users may read. Raises OSError."""
     path.parent.mkdir(parents=True, exist_ok=True)  # FOLDER is missing in a container without systemd
     new = path.with_name(f".{path.name}.new")
     new.write_text(text)
-    new.chmod(0o644)
+    new.chmod(mode)
     new.replace(path)
 
 

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import pwd
+import signal
 import socket
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,6 +20,7 @@ from clusterd.host import proxmox
 from clusterd.host.deadlines import systemctl as systemctl
 from clusterd.host.process_stat import read_stat
 from clusterd.host.program import module_command
+from clusterd.host.systemd import RESTART_SIGNAL
 from clusterd.host.waiting import Deadline, wait_until
 from clusterd.state.node_paths import NodePaths
 
@@ -66,7 +68,7 @@ def start(paths: NodePaths) -> Started:
         if done.returncode:
             raise Failed(f"systemd could not start clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
         # The cluster works without the other processes, and systemd restarts them if they fail.
-        _run_companion_jobs("enable", "--now")
+        _run_jobs(UNITS[1:], "enable", "--now")
         replaced_units.start_enabled()
         return Started(True, _wait_for_reply(paths, lambda: None))
     paths.make_directories()  # a reboot deletes the socket's directory
@@ -77,28 +79,42 @@ def start(paths: NodePaths) -> Started:
     return Started(False, pid)
 
 
+def restart_mount(paths: NodePaths) -> None:
+    """Replace a running clusterd-mount with the installed version, which continues its mount. Raises Failed."""
+    if uses_systemd(paths):
+        _run_jobs(UNITS[1:2], "try-restart")
+    elif not detached.send_if_handled(paths, "clusterd-mount", signal.SIGHUP):
+        detached.stop_process(paths, "clusterd-mount")  # version 0.3; `restart` starts the new one
+
+
 def restart(paths: NodePaths) -> Started:
-    """Restart all running processes of the node, and wait until the daemon replies. Raises Denied and Failed."""
+    """Restart the node's running processes except the mount, and wait until the daemon replies.
+
+    Raises Denied and Failed.
+    """
     if not uses_systemd(paths):
-        stop(paths)
+        detached.stop_process(paths, "clusterd-web")
+        detached.stop_process(paths, "clusterd", RESTART_SIGNAL)
+        _stop_listener(paths, RESTART_SIGNAL)
         return start(paths)
     done = systemctl("restart", "clusterd.service")
     if done.returncode:
         raise Failed(f"systemd could not restart clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
     pid = _wait_for_reply(paths, lambda: None)
-    _run_companion_jobs("try-restart")
+    _run_jobs(UNITS[2:], "try-restart")
     return Started(True, pid)
 
 
-def _run_companion_jobs(*command: str) -> None:
-    """Run a systemctl command on all services except the daemon, then wait up to COMPANIONS_TIMEOUT for the mount.
+def _run_jobs(units: tuple[str, ...], *command: str) -> None:
+    """Run a systemctl command on those of these services that exist, then wait up to COMPANIONS_TIMEOUT for the mount.
 
     The wait is limited because the mount needs a readable tree. The tree may not become readable until the operator
     runs another command.
     """
-    mount, *others = (f"{unit}.service" for unit in UNITS[1:])
-    systemctl(*command, "--no-block", mount)
-    if others := [unit for unit in others if _has_unit(unit.removesuffix(".service"))]:
+    mount = "clusterd-mount.service"
+    if "clusterd-mount" in units:
+        systemctl(*command, "--no-block", mount)
+    if others := [f"{unit}.service" for unit in units if unit != "clusterd-mount" and _has_unit(unit)]:
         systemctl(*command, *others)
     wait_until(
         lambda: not systemctl("show", "--value", "--property=Job", mount).stdout.strip(), COMPANIONS_TIMEOUT, 0.05
@@ -209,7 +225,7 @@ def _stop(paths: NodePaths, for_good: bool) -> None:
     _stop_listener(paths)
 
 
-def _stop_listener(paths: NodePaths) -> None:
+def _stop_listener(paths: NodePaths, number: int = signal.SIGTERM) -> None:
     """Stop a daemon that was started manually and is listening on the local socket.
 
     The process id comes from the socket's peer credentials, because the daemon's own reply could name any process.
@@ -232,7 +248,7 @@ def _stop_listener(paths: NodePaths) -> None:
     if daemon.uid not in (paths.uid, creator):
         text = f"process {daemon.pid}, which listens on {paths.socket}, does not belong to the daemon's user"
         raise Failed(text, f"run ps -fp {daemon.pid} to see what it is, then stop it")
-    detached.terminate(daemon.pid, "clusterd", lambda: detached.user_of(daemon.pid) == daemon.uid)
+    detached.terminate(daemon.pid, "clusterd", lambda: detached.user_of(daemon.pid) == daemon.uid, number)
 
 
 def running_pid(paths: NodePaths) -> int | None:

@@ -18,6 +18,7 @@ from clusterd.text import printable
 from transport.link.events import format_address
 
 if TYPE_CHECKING:
+    from clusterd.control.responses.status import Status
     from clusterd.web.new_host.setup_page import OpenPage
 
 
@@ -38,11 +39,15 @@ def web(ui: Terminal, address: str | None) -> None:
         client.connect().check_change({})
         status = client.status()
         made = client.create_web_link()
-    address = address or next(node["addresses"][0] for node in status["nodes"] if node["local"])
-    location = format_address((address, _port(ui)))
-    answer = {"url": f"https://{location}/login?once={made['secret']}", "expires": made["expires"]}
+    answer = {"url": f"{web_origin(ui, status, address)}/login?once={made['secret']}", "expires": made["expires"]}
     until = time.strftime("%H:%M", time.localtime(made["expires"]))
     ui.print_answer(answer, lambda: f"{answer['url']}\n\nValid for one browser until {until}.")
+
+
+def web_origin(ui: Terminal, status: Status, address: str | None = None) -> str:
+    """Return `https://ADDRESS:PORT` for this node's web interface. The default address is that of link 0."""
+    address = address or next(node["addresses"][0] for node in status["nodes"] if node["local"])
+    return f"https://{format_address((address, _port(ui)))}"
 
 
 def _open_setup_page(ui: Terminal, address: str | None) -> None:

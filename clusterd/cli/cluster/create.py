@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 @options.links
 @click.option("--nodeid", metavar="ID", type=number(1, 65535), help="this node's id; default: 1")
 @click.option("--votes", metavar="V", type=number(1, 65535), help="this node's votes; default: 1")
+@click.option("--site", metavar="NAME", type=Value(names.site_name), help="this node's room or town")
 @options.secret_file("password", "the cluster password")
 @options.dry_run
 @options.config
@@ -36,6 +37,7 @@ def create(
     links: Mapping[int, names.LinkAddress],
     nodeid: int | None,
     votes: int | None,
+    site: str | None,
     password_file: str | None,
     dry_run: bool,
     config: str | None,
@@ -49,7 +51,7 @@ def create(
     """
     from clusterd.admin.membership import NodeOptions
 
-    create_here(ui, name, NodeOptions(links, nodeid, votes), password_file, dry_run, config, state)
+    create_here(ui, name, NodeOptions(links, nodeid, votes, site), password_file, dry_run, config, state)
 
 
 def create_here(

@@ -9,6 +9,7 @@ import click
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE
+from clusterd.client import UsageError
 
 if TYPE_CHECKING:
     from clusterd.state.node_paths import NodePaths
@@ -100,9 +101,19 @@ def stop(ui: Terminal) -> None:
 
 
 def checked_paths(ui: Terminal) -> NodePaths:
-    """Return the file paths of the local node. Raises Denied if the user may not manage this host."""
+    """Return the file paths of the local node.
+
+    Raises Denied if the user may not manage this host, and UsageError if the command line selects a node of a lab.
+    """
     from clusterd.state.node_paths import node_paths
 
+    if ui.node:
+        from clusterd.lab.layout import load_existing
+
+        lab = load_existing(ui.lab_name)
+        node = lab.node(ui.node)
+        hint = f"use `{lab.command(f'stop {node}')}` and `{lab.command(f'start {node}')}`"
+        raise UsageError("this command manages the services of this host, not a node of a lab", hint)
     paths = node_paths(None, None, ui.socket())
     paths.check_permission()
     return paths

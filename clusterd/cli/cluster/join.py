@@ -8,10 +8,11 @@ from typing import TYPE_CHECKING
 
 import click
 
+from clusterd.admin.names import site_name
 from clusterd.cli import options, steps
 from clusterd.cli.declare import argument, command
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import number
+from clusterd.cli.values import Value, number
 from clusterd.client import Denied, UsageError
 
 if TYPE_CHECKING:
@@ -31,7 +32,8 @@ _COPY_TOKEN = "copy the whole token from `clusterctl node invite`"
 @click.option("--fingerprint", metavar="FP", help="certificate fingerprint of ADDR; default: prompt")
 @click.option("--nodeid", metavar="ID", type=number(1, 65535), help="this node's id; default: the lowest free one")
 @click.option("--votes", metavar="V", type=number(0, 65535), help="this node's votes; default: 1")
-@click.option("--force", is_flag=True, help="join despite local guests and clock differences")
+@click.option("--site", metavar="NAME", type=Value(site_name), help="this node's room or town")
+@click.option("--force", is_flag=True, help="join despite clock differences or a poor network")
 @options.dry_run
 @options.config
 @options.state
@@ -45,6 +47,7 @@ def join(
     fingerprint: str | None,
     nodeid: int | None,
     votes: int | None,
+    site: str | None,
     force: bool,
     dry_run: bool,
     config: str | None,
@@ -52,14 +55,13 @@ def join(
 ) -> None:
     """Add this host to an existing cluster.
 
-    It asks for a token from `node invite`, or for the cluster's password and its code, if any. All checks come first,
-    and a failure or an interrupt rolls everything back. This host's old files are quarantined (`fs discarded`). Its
-    addresses are detected if it is on the same networks as the other nodes.
+    It asks for a token from `node invite`, or the cluster's password and code. A failure or an interrupt rolls
+    everything back. Guests and storages come along; other files are quarantined (`fs discarded`).
     """
     from clusterd.admin.membership import NodeOptions
 
     questions = Questions(token_file, password_file, code_file)
-    join_here(ui, addr, fingerprint, NodeOptions(links, nodeid, votes), questions, force, dry_run, config, state)
+    join_here(ui, addr, fingerprint, NodeOptions(links, nodeid, votes, site), questions, force, dry_run, config, state)
 
 
 def join_here(

@@ -14,7 +14,7 @@ _WAIT = Value(lambda text: None if text == "never" else SECONDS.parse(text))
 @command
 @click.option("--wait", metavar="S", type=_WAIT, default="600", help="give up after S seconds (exit 124); default: 600")
 def restart(ui: Terminal, wait: float | None) -> None:
-    """Restart this node's services when quorum allows it.
+    """Restart this node's services, if quorum allows.
 
     Run it on all nodes at once, for example after an update: they restart one
     after the other, and only while the remaining nodes keep quorum. If a missing

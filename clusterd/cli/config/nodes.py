@@ -24,21 +24,28 @@ _link = click.option("--link", metavar="K", type=number(0, 7), help="the link of
 @click.option("--votes", metavar="V", type=_VOTES, help="number of votes, 0 or more")
 @click.option("--address", metavar="ADDR", help="new address; the node must already have it")
 @_link
+@click.option("--site", metavar="NAME", type=Value(names.site_name), help="room or town of the node; '' for none")
 @options.dry_run
 @confirmed_change
-def set_(ui: Terminal, node: str, votes: int | None, address: str | None, link: int | None, dry_run: bool) -> None:
-    """Change a node's votes or its address on a link.
+def set_(
+    ui: Terminal, node: str, votes: int | None, address: str | None, link: int | None, site: str | None, dry_run: bool
+) -> None:
+    """Change a node's votes, site or address.
 
     Votes change one at a time, so that two parts can never both be quorate.
     """
     from clusterd.admin import reconfigure
 
-    if votes is not None and address is None and link is None:
+    if [votes, address, site].count(None) != 2 or (link is not None and address is None):
+        raise UsageError(
+            "specify either --votes V, --site NAME or --address ADDR [--link K]", "clusterctl node set --help"
+        )
+    if votes is not None:
         run_change(ui, partial(reconfigure.set_votes, node=node, votes=votes, dry_run=dry_run))
-    elif votes is None and address is not None:
+    elif address is not None:
         run_change(ui, partial(reconfigure.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
     else:
-        raise UsageError("specify either --votes V or --address ADDR [--link K]", "clusterctl node set --help")
+        run_change(ui, partial(reconfigure.set_site, node=node, site=site or "", dry_run=dry_run))
 
 
 @command
@@ -71,7 +78,8 @@ def set_address(ui: Terminal, node: str, address: str, link: int | None, dry_run
 def rename(ui: Terminal, node: str, new: str, dry_run: bool) -> None:
     """Rename a node.
 
-    Its files move to nodes/NEW. Then rename the host to match. If the command is interrupted, run it again.
+    Its files move to nodes/NEW; storages, replication jobs and placement rules get the new name.
+    Then rename the host to match. If the command is interrupted, run it again.
     """
     from clusterd.admin.rename import rename_node
 

@@ -1,7 +1,8 @@
-"""`lab up`, `status`, `kill`, `stop`, `pause`, `resume`, `start`, `cut`, `heal` and `down`: run a test cluster."""
+"""`lab up`, `down`, and the commands that inspect or disturb a test cluster."""
 
 from __future__ import annotations
 
+import re
 import sys
 import time
 from typing import Any
@@ -14,16 +15,23 @@ from clusterd.cli.output import command_name, write
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LAB_NODE, LOCAL_FILE, SECONDS, Value, number
 from clusterd.client import ClientError
+from clusterd.control.codes import MAX_LAB_DELAY
 from clusterd.lab import actions, layout, waiting
 from clusterd.lab.layout import Lab
 from clusterd.text import plural
 
 _STATUS_TIMEOUT = 0.5  # seconds to wait for each daemon's status
-_SIDE = "node ids or `arbiter`, separated by commas, or `all`"
+_SIDE = "node ids, sites or `arbiter`, separated by commas, or `all`"
 
 
 def _votes(text: str) -> list[int]:
     return [number(0, 65535).parse(part) for part in text.split(",")]
+
+
+def _sites(text: str) -> str:
+    if not re.fullmatch("[A-Za-z]{1,32}", text):
+        raise ValueError("expected one letter for each node, such as AAABB")
+    return text
 
 
 def _complete_nodes(ui: Terminal, typed: str) -> list[str]:
@@ -33,7 +41,7 @@ def _complete_nodes(ui: Terminal, typed: str) -> list[str]:
 
 
 _NODES = Value(complete=_complete_nodes)
-_names = argument("names", "node ids or names, `arbiter`, or `all` nodes", _NODES, metavar="N", nargs=-1)
+_names = argument("names", "node ids, names or sites, `arbiter`, or `all` nodes", _NODES, metavar="N", nargs=-1)
 _link = click.option("--link", metavar="K", type=number(0, 7), help="only on link K")
 _one_way = click.option("--one-way", is_flag=True, help="only in the direction from A to B")
 _timeout = click.option(
@@ -49,6 +57,7 @@ _timeout = click.option(
     "--dir", "directory", metavar="DIR", type=LOCAL_FILE, help="directory; default: /var/tmp/clusterd-lab-UID/NAME"
 )
 @click.option("--votes", metavar="V,V,..", type=Value(_votes), help="votes of each node, such as 1,1,2")
+@click.option("--sites", metavar="LETTERS", type=Value(_sites), help="site of each node, such as AAABB")
 @click.option(
     "--set",
     "settings",
@@ -69,6 +78,7 @@ def up(
     base: int | None,
     directory: str | None,
     votes: list[int] | None,
+    sites: str | None,
     settings: tuple[str, ...],
     arbiter: bool,
     services: tuple[str, ...],
@@ -82,7 +92,7 @@ def up(
     try:
         lab = actions.up(
             ui.lab_name,
-            count or 3,
+            count or len(sites or "") or 3,
             links,
             base,
             directory,
@@ -92,6 +102,7 @@ def up(
             progress,
             arbiter,
             services,
+            sites or "",
         )
         complete_lab(lab, deadline, progress, wait=not no_wait)
     except ClientError as error:
@@ -108,7 +119,7 @@ def up(
 
 @command
 def status(ui: Terminal) -> None:
-    """Show the lab's nodes and cut links."""
+    """Show the lab's nodes, cut links and delays."""
     _print_status(ui, layout.load_existing(ui.lab_name))
 
 
@@ -181,6 +192,17 @@ def heal(ui: Terminal, a: str | None, b: str | None, link: int | None, one_way: 
     """Undo `lab cut`, by default for all nodes."""
     lab = layout.load_existing(ui.lab_name)
     actions.heal(lab, a, b, link, one_way)
+    _print_status(ui, lab)
+
+
+@command
+@argument("a", _SIDE, _NODES)
+@argument("b", _SIDE, _NODES)
+@argument("ms", "round trip in milliseconds; 0 ends the delay", number(0, round(MAX_LAB_DELAY * 1000)))
+def delay(ui: Terminal, a: str, b: str, ms: int) -> None:
+    """Delay all datagrams between nodes, as if they were far apart."""
+    lab = layout.load_existing(ui.lab_name)
+    actions.delay(lab, a, b, ms)
     _print_status(ui, lab)
 
 

@@ -27,7 +27,7 @@ COMMANDS = (
                 "SHA-256 fingerprint of that member's certificate.",
                 "([A-Fa-f0-9]{2}:){31}[A-Fa-f0-9]{2}",
             ),
-            Parameter("force", "Join even if guests exist on this host."),
+            Parameter("force", "Join despite clock differences or a poor network."),
             *LINKS,
             Parameter("nodeid", "Node ID. Default: the lowest free one.", "<integer> (1 - N)", integer(1)),
             Parameter("use_ssh", "Not supported: clusterd does not use SSH."),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -25,7 +26,11 @@ def find(words: list[str], commands: Sequence[Command] = COMMANDS) -> tuple[Comm
     if len(matches) == 1:
         return by_name[matches[0]], words[len(matches[0].split()) :]
     if group := [one for one in commands if " " in one.name and one.name.split()[0].startswith(words[0])]:
-        problem = f"unknown command 'pvecm {words[0]} {words[1]}'" if words[1:] else f"'pvecm {words[0]}' is incomplete"
+        problem = (
+            f"unknown command '{program} {words[0]} {words[1]}'"
+            if words[1:]
+            else f"'{program} {words[0]}' is incomplete"
+        )
         raise Failure(f"ERROR: {problem}\n{overview(group)}")
     if (program, words[0]) == ("pvecm", "addnode"):  # run here by Proxmox VE's `pvecm add --use_ssh` on the new host
         raise Failure("a host cannot be added from a member: run `clusterctl join ADDRESS` on the new host")
@@ -75,10 +80,12 @@ def _options(command: Command, words: list[str]) -> tuple[list[tuple[Parameter, 
             continue
         name, equals, text = word.lstrip("-").partition("=")
         option = known.get(name)
+        if option is None and command.others and re.fullmatch(command.others, name):
+            option = Parameter(name, "", "<string>")
         if option is None:
             problems.append(f"Unknown option: {name}")
             continue
-        if not equals and left and (option.shown or left[0] in ("0", "1")):
+        if not equals and left and (option.shown or left[0] in ("0", "1", "true", "false")):
             text = left.pop(0)
         if option.shown and not text:
             problems.append(f"Option {name} requires an argument")

@@ -35,6 +35,7 @@ class Command(NamedTuple):
 
     run: the function that runs the command, as `module:function` relative to `package`. It receives all parameters by
          name, with None for omitted ones, and returns the exit status.
+    others: a regular expression for further options with a value. The function receives only those that were given.
     """
 
     name: str
@@ -44,12 +45,13 @@ class Command(NamedTuple):
     options: tuple[Parameter, ...] = ()
     program: str = "pvecm"
     package: str = "clusterd.cli"
+    others: str = ""
 
     @property
     def usage(self) -> str:
         """The command line, such as `pvecm expected <expected>`."""
         words = [f"[<{one.name}>]" if one.optional else f"<{one.name}>" for one in self.arguments]
-        return " ".join([self.program, self.name, *words, *(["[OPTIONS]"] if self.options else [])])
+        return " ".join([self.program, self.name, *words, *(["[OPTIONS]"] if self.options or self.others else [])])
 
 
 def integer(least: int) -> Callable[[str], int]:

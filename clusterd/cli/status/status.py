@@ -53,7 +53,7 @@ def status(ui: Terminal, verbose: bool) -> int:
 @command
 @click.option("--usage", is_flag=True, help="show each node's CPU, memory and disk usage")
 def nodes(ui: Terminal, usage: bool) -> int:
-    """List all configured nodes, including offline ones."""
+    """List all nodes, including offline ones."""
     if usage:
         return _usage(ui)
     with ui.client() as client:

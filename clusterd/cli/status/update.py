@@ -34,4 +34,4 @@ def text(report: UpdateReport) -> RenderableType:
     from clusterd.cli import render
 
     lines = [Text(printable(line)) for line in report.summary()]
-    return Group(render.versions(report.answer()["nodes"]), Text(""), *lines)
+    return Group(render.versions(report.answer()["nodes"], report.asleep), Text(""), *lines)

@@ -75,7 +75,7 @@ async def serve(program: str, path: str, log: Log) -> int:
         except NameTaken as error:
             log.error(str(error))
             return 2
-        notify.store(acceptor.listening)
+        notify.store(sock.fileno() for sock in acceptor.listening)
         helpers = [loop.create_task(daemon.follow())]
         owns_host = path == DEFAULT_SOCKET  # otherwise, the daemon is one of several, in a lab or a benchmark
         if owns_host and program == "pve2":

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from clusterd.control.codes import CONFIRM_TIMEOUT
+from clusterd.control.codes import CONFIRM_TIMEOUT, MAX_SHUTDOWN, MIN_SHUTDOWN
 from clusterd.control.requests.base import Change, Request, Seconds, operation
-from clusterd.control.responses import cluster, recovery, status
+from clusterd.control.responses import cluster, recovery, shutdown, status
 
 MAX_CONFIG = 256 * 1024
 
@@ -102,3 +102,21 @@ class RotateKey(ClusterChange):
 
     def action(self) -> str:
         return "replace the cluster key"
+
+
+@operation("shutdown", "owner", shutdown.ShutdownState)
+class ShutDown(Change):
+    """Begin to stop all guests, and to power off all hosts.
+
+    within: seconds after which the hosts power off at the latest.
+    """
+
+    within: float = Field(ge=MIN_SHUTDOWN, le=MAX_SHUTDOWN)
+
+    def action(self) -> str:
+        return "shut the cluster down"
+
+
+@operation("shutdown_watch", "read", shutdown.ShutdownState, stream=True)
+class WatchShutdown(Request):
+    """Stream the node's part in a shutdown: now, at each change, and every second while one is in progress."""

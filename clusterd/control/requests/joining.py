@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Annotated
+from typing import Annotated, Literal
 
-from pydantic import Field, model_validator
+from pydantic import AfterValidator, BaseModel, Field, model_validator
 
+from clusterd.config import storage_file
+from clusterd.config.joining_guests import MAX_DISKS, MAX_GUESTS
 from clusterd.config.values import is_address, parse_ip
 from clusterd.control.codes import CHANGE_TIMEOUT
 from clusterd.control.requests.base import MAX_CODE, MAX_PAGE, MAX_SECRET, Change, Request, Seconds, operation
@@ -21,6 +23,53 @@ def _is_ip(text: str) -> bool:
     return is_address(text) and parse_ip(text) is not None
 
 
+def _check_value(text: str) -> str:
+    if not text or text != text.strip() or not text.isprintable():
+        raise ValueError("expected one line of printable text")
+    return text
+
+
+class JoiningGuest(BaseModel):
+    """A guest of a joining host.
+
+    folder: the directory of its file.
+    digest: see clusterd/config/joining_guests.py.
+    disks:  ids of its first disks on shared storages (clusterd/config/storage_file.py).
+    """
+
+    model_config = Request.model_config
+    id: int = Field(ge=1, lt=1 << 32)
+    folder: Literal["qemu-server", "lxc", "openvz"]
+    digest: str = Field(max_length=64)
+    disks: list[Annotated[str, Field(max_length=64)]] = Field(max_length=MAX_DISKS)
+
+
+class JoiningStorage(BaseModel):
+    """A section of a joining host's storage.cfg. No part can begin another line. used: True if a guest needs it."""
+
+    model_config = Request.model_config
+    kind: str = Field(pattern="^[a-z0-9]{1,32}$")
+    values: dict[
+        Annotated[str, Field(pattern="^[A-Za-z0-9_-]{1,64}$")],
+        Annotated[str, Field(max_length=4096), AfterValidator(_check_value)],
+    ] = Field(max_length=64)
+    used: bool
+
+
+class HostBelongings(BaseModel):
+    """The guests and storages that a host brings into the cluster."""
+
+    model_config = Request.model_config
+    guests: list[JoiningGuest] = Field(max_length=MAX_GUESTS)
+    storages: dict[Annotated[str, Field(pattern=f"^{storage_file.NAME}$")], JoiningStorage] = Field(max_length=64)
+
+    @model_validator(mode="after")
+    def _unique(self) -> HostBelongings:
+        if len({guest.id for guest in self.guests}) < len(self.guests):
+            raise ValueError("guests: a number is listed twice")
+        return self
+
+
 @dataclass(frozen=True, slots=True)
 class JoiningHost:
     """The properties of a joining host, as reported by that host.
@@ -31,6 +80,7 @@ class JoiningHost:
     skew:     seconds by which the host's clock is ahead of this node's.
     guests:   ids of virtual machines and containers configured on the host.
     level:    the highest store level that the host supports (cfs/limits.py); 0 if it does not report it.
+    belongings: None if the host runs a version that cannot bring its guests and storages along.
     """
 
     name: str
@@ -41,6 +91,8 @@ class JoiningHost:
     skew: float = 0.0
     guests: tuple[int, ...] = ()
     level: int = 0
+    belongings: HostBelongings | None = None
+    site: str = ""
 
 
 @operation("join_check", "web", cluster.JoinCheck, unrecorded="only checks")
@@ -66,6 +118,8 @@ class JoinCheck(Request):
     skew: float
     guests: list[int] = Field(default_factory=list, max_length=MAX_PAGE)
     level: int = Field(default=0, ge=0, le=255)
+    belongings: HostBelongings | None = None
+    site: str = Field(default="", pattern=f"^$|{NODE_NAME}", max_length=63)
 
     @model_validator(mode="after")
     def _addresses(self) -> JoinCheck:
@@ -77,11 +131,22 @@ class JoinCheck(Request):
     def joining_host(self) -> JoiningHost:
         links = {int(link): address for link, address in sorted(self.links.items())}
         identity = bytes.fromhex(self.identity)
-        guests = tuple(self.guests)
-        return JoiningHost(self.name, links, identity, self.nodeid, self.version, self.skew, guests, self.level)
+        guests = tuple(self.guests if self.belongings is None else (one.id for one in self.belongings.guests))
+        return JoiningHost(
+            self.name,
+            links,
+            identity,
+            self.nodeid,
+            self.version,
+            self.skew,
+            guests,
+            self.level,
+            belongings=self.belongings,
+            site=self.site,
+        )
 
 
-@operation("join_measure", "web", network.Probes, unrecorded="only measures")
+@operation("join_measure", "web", network.JoinProbes, unrecorded="only measures")
 class JoinMeasure(JoinCheck):
     """Measure the paths to the joining host.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from clusterd.control.codes import KEPT_EVENTS
+from clusterd.control.codes import KEPT_EVENTS, MAX_LAB_DELAY
 from clusterd.control.requests.base import Change, Request, operation
 from clusterd.control.responses import device, programs, status
 from transport.ids import MAX_LINKS, MAX_NODE_ID
@@ -93,8 +93,16 @@ class Cut(Request):
     link: int = Field(ge=0, lt=MAX_LINKS)
 
 
+class Delay(Request):
+    """A simulated distance between two nodes of a test cluster. Node id 0 stands for the arbiter."""
+
+    nodes: list[int] = Field(min_length=2, max_length=2)
+    round_trip_s: float = Field(gt=0, le=MAX_LAB_DELAY)
+
+
 @operation("lab_cuts", "lab", status.Cuts, unrecorded="exists only in labs")
 class CutList(Request):
-    """Replace the list of simulated network failures in a test cluster."""
+    """Replace the simulated network failures and delays in a test cluster."""
 
     cuts: list[Cut] = Field(max_length=MAX_CUTS)
+    delays: list[Delay] = Field(default_factory=list, max_length=MAX_CUTS)

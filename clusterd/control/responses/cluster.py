@@ -8,10 +8,14 @@ from typing_extensions import TypedDict  # pydantic requires this TypedDict befo
 
 
 class ConfigText(TypedDict):
-    """This node's active configuration: the text of its corosync.conf, with invalid UTF-8 replaced."""
+    """This node's active configuration: the text of its corosync.conf, with invalid UTF-8 replaced.
+
+    pending: present while the members vote on a change of it.
+    """
 
     config_version: int
     text: str
+    pending: NotRequired[bool]
 
 
 class Reloaded(TypedDict):

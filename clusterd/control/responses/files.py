@@ -81,6 +81,7 @@ class FollowEvent(TypedDict, total=False):
     piece: bytes
     entries: list[list[Any]]
     mark: Mark
+    restarting: dict[str, str]
 
 
 class FileData(TypedDict):

@@ -66,6 +66,19 @@ class Probes(TypedDict):
     probes: list[ProbeRow]
 
 
+class TooSlow(TypedDict):
+    """Why the timeouts are too short for a joining host, and the change of corosync.conf that helps."""
+
+    text: str
+    remedy: str
+
+
+class JoinProbes(Probes):
+    """The paths to a joining host. too_slow: None unless it needs longer timeouts than the cluster can choose."""
+
+    too_slow: TooSlow | None
+
+
 class ProbeHeard(TypedDict):
     """A host that has measured its path to this host.
 

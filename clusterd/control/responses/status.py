@@ -52,8 +52,12 @@ class Node(TypedDict):
                 the node is not a member.
     gives_way:  why a running node stays outside the ring, or None. The value is `disk_failed`, or `disk_recovering` if
                 the disk works again but has not done so for long enough.
+    mode:       `sleeping` from the start of `node sleep` until the node has its votes back, so it may be online.
+                Otherwise `maintenance` or `active`.
+    site:       the node's room or town; None if it has none.
+    too_slow:   True if the node answers, but is no member because the network is slower than the timeouts.
 
-    Older daemons omit the last five fields.
+    Older daemons omit the optional fields.
     """
 
     id: int
@@ -63,11 +67,14 @@ class Node(TypedDict):
     local: bool
     addresses: list[str]
     lag: int | None
+    site: NotRequired[str | None]
     held_until: NotRequired[float | None]
     reason: NotRequired[str | None]
     level: NotRequired[int | None]
     qdevice: NotRequired[str | None]
     gives_way: NotRequired[Literal["disk_failed", "disk_recovering"] | None]
+    mode: NotRequired[Literal["active", "maintenance", "sleeping"]]
+    too_slow: NotRequired[bool]
 
 
 class Nodes(TypedDict):
@@ -127,6 +134,7 @@ class ClusterInfo(TypedDict):
     """This node's cluster. Older daemons omit the optional fields.
 
     standalone: True if this host is not in a cluster.
+    joining:    True while this host's join can still be rolled back.
     removed:    details of this node's removal from the cluster; None unless another node has reported such a removal.
     trial:      the configuration change that awaits confirmation; None if there is none.
     last_trial: the outcome of the last such change; None if there has been none since this node started.
@@ -140,6 +148,7 @@ class ClusterInfo(TypedDict):
     transport: str
     secure_auth: bool
     standalone: NotRequired[bool]
+    joining: NotRequired[bool]
     removed: NotRequired[RemovedInfo | None]
     trial: NotRequired[Trial | None]
     last_trial: NotRequired[LastTrial | None]
@@ -151,15 +160,19 @@ class ClusterInfo(TypedDict):
 class RingInfo(TypedDict):
     """The Totem ring.
 
-    detection_s: the maximum time from a node's failure to the new membership, given the active timeouts.
-    token_s:     the time for which a silent node stays a member. Older daemons omit it.
+    route:       the members in the order in which the token passes them. Older daemons omit it.
+    detection_s:  the maximum time from a node's failure to the new membership, given the active timeouts.
+    token_s:      the time for which a silent node stays a member. Older daemons omit it.
+    token_reason: why it has this value, as a phrase. Older daemons omit it.
     """
 
     id: str | None
     phase: str
     members: list[int]
+    route: NotRequired[list[int]]
     detection_s: float
     token_s: NotRequired[float]
+    token_reason: NotRequired[str]
 
 
 class Verification(TypedDict):
@@ -187,6 +200,7 @@ class StoreInfo(TypedDict):
     alarm:        whether two histories conflict and an operator must choose one.
     level:        the store level in use (cfs/limits.py). Older daemons omit it.
     verified:     the result of the last check of the store's files on disk; None if they have not been checked yet.
+    copies:       the number of members that store each write; 0 while nothing can be written. Older daemons omit it.
     """
 
     state: str
@@ -205,6 +219,7 @@ class StoreInfo(TypedDict):
     alarm: bool
     level: NotRequired[int]
     verified: NotRequired[Verification | None]
+    copies: NotRequired[int]
 
 
 class SocketCounts(TypedDict):
@@ -296,10 +311,12 @@ class MayFail(TypedDict):
 
     nodes:   the ids of the online nodes for which this is true.
     arbiter: whether this is true for the arbiter; None if there is no arbiter.
+    sites:   the sites for which this is true, with all their online nodes at once. Older daemons omit it.
     """
 
     nodes: list[int]
     arbiter: bool | None
+    sites: NotRequired[list[str]]
 
 
 class ToleranceInfo(TypedDict):
@@ -590,6 +607,13 @@ class Pong(TypedDict):
 
 Cut = TypedDict("Cut", {"from": int, "to": int, "link": int})
 """Drops datagrams from one node to another on one link, but not in the opposite direction."""
+
+
+class Delay(TypedDict):
+    """Adds `round_trip_s` seconds to each round trip between two nodes, on all links. Id 0 stands for the arbiter."""
+
+    nodes: list[int]
+    round_trip_s: float
 
 
 class Cuts(TypedDict):

@@ -379,3 +379,7 @@ class Request:
     gid: int
     pid: int
     body: Body
+
+
+CHANGES = (Create, Flush, Fsync, MakeDirectory, MakeNode, RemoveDirectory, Rename, SetAttributes, Unlink)
+"""The requests whose caller may be waiting for a change of the tree."""

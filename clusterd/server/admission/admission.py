@@ -1,8 +1,10 @@
 """Admits joining hosts: authenticates them, checks them, and adds them to the configuration.
 
-    1. The host is checked. A join record is written to the tree, and the host's join token is removed.
+    1. The members raise their timeouts if the host is far away. The host is checked. A join record is written to the
+       tree, and the host's join token is removed.
+       The same transaction reserves the numbers of its guests and adds its storages (reservation.py).
     2. The host is added to the configuration, with 0 votes.
-    3. The host starts its daemon, becomes a ring member and receives the tree.
+    3. The host starts its daemon, becomes a ring member, receives the tree and writes its guests' files.
     4. The host requests its vote. The resulting configuration change makes it a full node.
 
 The join succeeds when the host gets its vote. Configuration changes are ordered, so the host and the cluster always
@@ -18,6 +20,8 @@ The join record is the JSON file `priv/joining/NAME`, with these fields:
     nodeid:   the host's node id.
     ticket:   the digest of the secret with which the host can cancel its join.
     token:    the path and content of the join token's file, or null.
+    guests:   the paths of the files that the join has created for the host's guests.
+    storages: the names of the storages to whose nodes the join has added the host.
 """
 
 from __future__ import annotations
@@ -44,17 +48,18 @@ from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
 from clusterd.control.responses.cluster import JoinCheck, Joined, JoinProblem, TakenBack
-from clusterd.control.responses.network import ProbeRow, Probes, ProbeTarget
+from clusterd.control.responses.network import JoinProbes, ProbeRow, ProbeTarget, TooSlow
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import checks
 from clusterd.server.admission.join_password import JoinPassword
 from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
+from clusterd.server.admission.reservation import Reservation, Reserved, plan_release, plan_reservation
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from quorum.device.credentials import with_node
 from transport.config import NodeConfig
 from transport.core import Log
 from transport.errors import ClusterError, NoQuorum, OutcomeUnknown, Refused
-from transport.ids import NodeId
+from transport.ids import MAX_RING_MEMBERS, NodeId
 
 CHECK_INTERVAL = 5.0
 """Seconds between checks for hosts that have missed JOIN_DEADLINE."""
@@ -98,6 +103,14 @@ class Cluster(Protocol):
         """Measure the paths from every member to these addresses."""
         ...
 
+    def too_slow(self, round_trips: list[float]) -> TooSlow | None:
+        """Return why the timeouts cannot suit a host with these round trips to the members, or None if they can."""
+        ...
+
+    async def raise_timeouts(self, round_trips: list[float]) -> None:
+        """Return once all members use timeouts that suit such a host, if the cluster chooses them. Raises Refused."""
+        ...
+
     def objections(self, text: bytes) -> list[str]:
         """Return this node's objections to a configuration."""
         ...
@@ -132,6 +145,7 @@ class Admission:
         self._passwords = passwords
         self._password = JoinPassword(passwords, clock)
         self._since: dict[tuple[str, str], float] = {}  # (name, ticket) of a joining host -> when it was first seen
+        self._round_trips: dict[str, list[float]] = {}  # name of a host -> its last measurement
         self._left: set[NodeId] = set()  # the nodes whose departure this one has logged
         self._changing = asyncio.Lock()  # a host cannot cancel its join while it is being admitted
         self._voters = self._find_voters()
@@ -158,9 +172,11 @@ class Admission:
         await self._authenticate(address, secret, code, host.name)
         self._check_quorum()
         config, cluster, before = self._cluster.config, self._cluster, self._unfinished(host.name)
+        earlier = self._reserved(host.name) if before else Reserved()
         problems, warnings = checks.check_host(
-            host, config, cluster.online, cluster.version, self._guests_of(host.name), before
+            host, config, cluster.online, cluster.version, self._guests_of(host.name, earlier), before
         )
+        plan = plan_reservation(cluster.state, host, earlier)
         return {
             "cluster": config.cluster_name,
             "nodeid": checks.choose_id(config, host.nodeid, cluster.removed),
@@ -175,11 +191,11 @@ class Admission:
                 }
                 for _, node in sorted(config.transport.nodes.items())
             ],
-            "problems": problems,
-            "warnings": warnings,
+            "problems": problems + plan.problems,
+            "warnings": warnings + plan.warnings,
         }
 
-    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> Probes:
+    async def measure(self, address: str, secret: str, host: JoiningHost, probe: bytes, code: str = "") -> JoinProbes:
         """Ask every member to measure its network paths to the joining host.
 
         probe: the secret that probe packets must contain. The host answers these packets on the cluster's ports.
@@ -192,7 +208,10 @@ class Admission:
             for link, ip in sorted(host.links.items())
             if link in links
         ]
-        return {"probes": await self._cluster.measure(targets, probe)}
+        rows = await self._cluster.measure(targets, probe)
+        round_trips = [latency for row in rows if (latency := row["latency_s"])]
+        self._round_trips = {**dict(list(self._round_trips.items())[-MAX_RING_MEMBERS:]), host.name: round_trips}
+        return {"probes": rows, "too_slow": self._cluster.too_slow(round_trips) if round_trips else None}
 
     async def admit(
         self,
@@ -227,23 +246,26 @@ class Admission:
     ) -> Joined:
         if self._unfinished(host.name):
             await self._remove(host.name, "the host restarted its join")
+        if round_trips := self._round_trips.get(host.name):
+            await self._cluster.raise_timeouts(round_trips)
         cluster, config = self._cluster, self._cluster.config
-        problems, _ = checks.check_host(host, config, cluster.online, cluster.version, self._guests_of(host.name))
-        if against := [problem for problem in problems if not (force and problem["forced"])]:
+        problems, _ = checks.check_host(host, config, cluster.online, cluster.version)
+        plan = plan_reservation(cluster.state, host, Reserved())
+        if against := [problem for problem in problems + plan.problems if not (force and problem["forced"])]:
             raise Refused("; ".join(_texts(against)))
         self._check_turn(host.name)
         node = checks.choose_id(config, host.nodeid, cluster.removed)
-        entry = NodeEntry(node, host.name, 0, host.links, host.identity)
+        entry = NodeEntry(node, host.name, 0, host.links, host.identity, host.site)
         text = amend.next_version(config.text, lambda draft: amend.add_node(draft, entry))
         self._check_vote(entry)
-        await self._write_record(host, node, ticket, token)
+        await self._write_record(host, node, ticket, token, plan)
         try:
             self._check_turn(host.name)  # another member may have admitted a host at the same time
             await cluster.configure(text)
         except OutcomeUnknown:  # if the host was added, `remove_unfinished_joins` removes it
             raise
         except ClusterError:
-            await self._remove_record(host.name)
+            await self._remove_record(host.name, _digest(ticket))
             raise
         how = "with the cluster's password" if token is None else "with a one-time token"
         cluster.write_log(f"{host.name} (id {node}) added from {address} {how}{_reported(by)}")
@@ -324,7 +346,7 @@ class Admission:
 
         Return False if the host already has its vote. In that case, it remains a node, and only the record is removed.
         """
-        listed, config = self._listed(name), self._cluster.config
+        listed, config, ticket = self._listed(name), self._cluster.config, (self._record(name) or {}).get("ticket", "")
         if listed is not None and not listed.votes:
             await self._cluster.configure(
                 amend.next_version(config.text, lambda draft: amend.remove_node(draft, listed.id))
@@ -332,7 +354,7 @@ class Admission:
             self._cluster.write_log(f"{name} (id {listed.id}) removed: {why}")
             self._log.warning(f"admission: {name} removed: {why}")
         stays = self._is_node(name)
-        await self._remove_record(name, used=stays)
+        await self._remove_record(name, ticket, used=stays)
         return not stays
 
     def _listed(self, name: str) -> NodeConfig | None:
@@ -411,9 +433,14 @@ class Admission:
             return {}
         return {entry.path.rpartition("/")[2]: entry.revision for entry in state.page(folder, False, "", 100)}
 
-    def _guests_of(self, name: str) -> list[int]:
-        """Return the ids of the guests in the named node's directory."""
-        return [guest.number for guest in self._cluster.state.guests.all_guests() if guest.node == name]
+    def _guests_of(self, name: str, earlier: Reserved) -> list[int]:
+        """Return the ids of the guests in the named node's directory, except for those of its unfinished join."""
+        guests = self._cluster.state.guests.all_guests()
+        return [guest.number for guest in guests if guest.node == name and guest.path not in earlier.guests]
+
+    def _reserved(self, name: str) -> Reserved:
+        reserved: Reserved = (self._record(name) or {}).get("reserved", Reserved())
+        return reserved
 
     def _unfinished(self, name: str) -> NodeId:
         """Return the node id in the named host's join record, if the host is offline and has no vote; else 0."""
@@ -432,13 +459,16 @@ class Admission:
                 "nodeid": int(record["nodeid"]),
                 "ticket": str(record["ticket"]),
                 "token": record["token"],
+                "reserved": Reserved(*(tuple(map(str, record.get(key, ()))) for key in Reserved._fields)),
             }
         except (ValueError, TypeError, KeyError, OverflowError, RecursionError):
             return {"identity": "", "nodeid": 0, "ticket": "", "token": None}
 
-    async def _write_record(self, host: JoiningHost, node: NodeId, ticket: str, token: str | None) -> None:
-        """Write the host's join record and remove its join token, in one transaction."""
-        conditions, parts = dict[str, int](), [Part(op="mkdir", path=JOINING_FOLDER, parents=True)]
+    async def _write_record(
+        self, host: JoiningHost, node: NodeId, ticket: str, token: str | None, plan: Reservation
+    ) -> None:
+        """Write the host's join record, remove its join token and commit its reservation, in one transaction."""
+        conditions, parts = dict(plan.conditions), [Part(op="mkdir", path=JOINING_FOLDER, parents=True), *plan.parts]
         kept = None
         if token is not None:
             entry = self._read_token(token)
@@ -447,6 +477,7 @@ class Admission:
             conditions[token], kept = entry.revision, {"path": token, "data": bytes(entry.data).decode()}
             parts += [Part(op="rm", path=token), Part(op="put", path=tokens.used_path(token), data=bytes(entry.data))]
         record = {"identity": host.identity.hex(), "nodeid": node, "ticket": _digest(ticket), "token": kept}
+        record |= plan.reserved._asdict()
         parts.append(Part(op="put", path=f"{JOINING_FOLDER}/{host.name}", data=json.dumps(record).encode() + b"\n"))
         credentials = self._cluster.state.get(DEVICE_CREDENTIALS)
         if credentials is not None:  # the host receives this key with the tree
@@ -455,27 +486,30 @@ class Admission:
             parts.append(Part(op="put", path=DEVICE_CREDENTIALS, data=data))
         await self._cluster.change(conditions, parts)
 
-    async def _remove_record(self, name: str, used: bool = False) -> None:
-        """Remove a host's join record, and restore its join token if the token is still valid.
+    async def _remove_record(self, name: str, ticket: str, used: bool = False) -> None:
+        """Remove a host's join record, release its reservation, and restore its join token if that is still valid.
 
-        used: True if the join has consumed the token. In that case, the token is not restored.
+        ticket: the digest in the record. The record of a later attempt, which another member has admitted, stays.
+        used:   True if the join has succeeded. In that case, only the record and the token are removed.
         """
-        if self._record(name) is None:
-            return
-        conditions, parts = dict[str, int](), [Part(op="rm", path=f"{JOINING_FOLDER}/{name}")]
-        token = self._token_of(name)
-        kept = self._cluster.state.get(tokens.used_path(token)) if token else None
-        if kept is not None:
-            conditions[kept.path] = kept.revision
-            parts.append(Part(op="rm", path=kept.path))
-            if not used and self._read_token(kept.path) is not None:
-                parts.append(Part(op="put", path=token, data=bytes(kept.data)))
-        try:
-            with contextlib.suppress(NoSuchEntry):  # the host removes the record too, at the end of its join
+        path = f"{JOINING_FOLDER}/{name}"
+        for _ in range(3):  # after that, `remove_unfinished_joins` tries again
+            entry = self._cluster.state.get(path)
+            if entry is None or (self._record(name) or {})["ticket"] != ticket:
+                return
+            plan = Reservation() if used else plan_release(self._cluster.state, name, self._reserved(name))
+            conditions, parts = {path: entry.revision, **plan.conditions}, [Part(op="rm", path=path), *plan.parts]
+            token = self._token_of(name)
+            kept = self._cluster.state.get(tokens.used_path(token)) if token else None
+            if kept is not None:
+                conditions[kept.path] = kept.revision
+                parts.append(Part(op="rm", path=kept.path))
+                if not used and self._read_token(kept.path) is not None:
+                    parts.append(Part(op="put", path=token, data=bytes(kept.data)))
+            # The token may just have been revoked, and the host removes the record too, at the end of its join.
+            with contextlib.suppress(Conflict, NoSuchEntry):
                 await self._cluster.change(conditions, parts)
-        except Conflict:  # the token has just been revoked
-            with contextlib.suppress(NoSuchEntry):
-                await self._cluster.change({}, parts[:1])
+                return
 
 
 def _reported(user: str) -> str:

@@ -60,12 +60,9 @@ def check_host(
         )
     elif abs(host.skew) >= CLOCK_WARNING:
         warnings.append(f"{_clocks(host.skew)}: synchronize both clocks with a time service")
-    if new := sorted(set(host.guests) - set(known)):
-        text = f"{host.name} has guests ({join_first(new, 5)}), whose ids may be in use in the cluster"
-        problems.append(_problem(f"{text}: back them up, remove them, and restore them under other ids", True))
-    if same := sorted(set(host.guests) & set(known)):
-        text = f"{host.name} has guests ({join_first(same, 5)}) that the cluster already lists for {host.name}"
-        problems.append(_problem(f"{text}: with --force, the cluster's files replace this host's", True))
+    if host.guests and host.belongings is None:
+        text = f"{host.name} has guests ({join_first(host.guests, 5)}), which its version would leave behind"
+        problems.append(_problem(f"{text}: update {host.name} first", forced=True))
     if more := sorted(set(known) - set(host.guests)):
         text = f"the cluster's files contain guests of an earlier node {host.name} ({join_first(more, 5)})"
         warnings.append(f"{text}, which will belong to this host")

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 from cfs.tree.state import TreeState
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.requests.files import Part
-from clusterd.control.responses.network import ProbeRow, ProbeTarget
+from clusterd.control.responses.network import ProbeRow, ProbeTarget, TooSlow
+from clusterd.host.waiting import wait_until_async
 from clusterd.node.node import Node
 from clusterd.reconfig.agreement import ChangeKind
 from clusterd.server.admission.member_query import StatusValues
@@ -18,6 +19,7 @@ from clusterd.server.admission.network import MemberMeasurement
 from transport.core import Log
 from transport.errors import Refused
 from transport.ids import NodeId
+from transport.io.alarm import clock
 from transport.security.keyring import Keyring
 
 if TYPE_CHECKING:
@@ -25,6 +27,8 @@ if TYPE_CHECKING:
 
 MEASURED = 0.5
 """Seconds for which each member measures its paths to a joining host."""
+RAISED_WITHIN = 15.0
+"""Seconds in which all members must have raised their timeouts for a joining host."""
 
 
 def status_values(
@@ -108,6 +112,15 @@ class NodeCluster:
 
     async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
         return await self._measuring.from_all(targets, secret, MEASURED)
+
+    def too_slow(self, round_trips: list[float]) -> TooSlow | None:
+        found = self._node.timeouts.shortfall_with(round_trips, clock())
+        return None if found is None else {"text": str(found), "remedy": found.remedy}
+
+    async def raise_timeouts(self, round_trips: list[float]) -> None:
+        least = self._node.timeouts.expect_host(round_trips, clock())
+        if not await wait_until_async(lambda: self._node.agreement.shortest_exclusion >= least, RAISED_WITHIN):
+            raise Refused("not all members have raised their timeouts for this host: run `clusterctl status` on one")
 
     def objections(self, text: bytes) -> list[str]:
         return self._node.active_config.find_objections(ChangeKind.CONFIG, text, False) or []

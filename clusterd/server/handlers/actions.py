@@ -41,7 +41,7 @@ _NAMED = {WEB_USERS: "the user {}", API_TOKENS: "the API token {}", JOIN_TOKENS:
 _BUSY = (f"{NODES_FOLDER}/", f"{HA_FOLDER}/", RESERVED_IDS)
 """The guests' daily changes must not use up the allowance for users and keys."""
 _HEARTBEATS = ("lrm_status", "manager_status")  # Proxmox VE writes them every few seconds
-_GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby")
+_GUEST_QUESTIONS = ("ping", "log", "check-arrival", "check-standby", "list-backups")
 _ROUTINE = (Lease, SetValue)
 _PAST = {"read": "read", "set": "set", "write": "wrote", "take": "took", "log": "logged", "send": "sent"}
 _MAX_USER_FILE = 4096  # bytes

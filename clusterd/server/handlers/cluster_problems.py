@@ -6,12 +6,14 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from cfs.node_status.service import STORE_STATE_KEY
+from cfs.tree.leases import lease_path
 from clusterd.control.responses.status import Problem, Status
-from clusterd.health import clock_report, device_summary, problems
-from clusterd.health.may_fail import tolerance_problem
+from clusterd.health import clock_report, device_summary, problems, sleep
+from clusterd.health.may_fail import site_problem, tolerance_problem
 from clusterd.health.problems import FailedLink, NodeReport
 from clusterd.node.node import Node
-from clusterd.paths import RENAMING
+from clusterd.paths import RENAMING, moving_lease, sleep_path
+from clusterd.reconfig.timeout_policy import estimate_rotation
 from clusterd.server.handlers.device import device_status
 from clusterd.server.handlers.onsets import Onsets
 from transport.core import Log
@@ -27,6 +29,7 @@ REFUSED_JOIN_TIME = 900.0
 SETTLING_TIME = 3.0
 """Seconds for which fewer nodes may fail than the votes allow before that is a problem. It is normal in a new ring."""
 _CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at the same interval
+_ABANDONED = "the command has not finished, and the node receives no guests"
 _MAX_NAME = 63  # of a host
 
 
@@ -108,6 +111,8 @@ class ClusterProblems:
         rows = self._node.endpoint.path_rows(self._now()) if offline else []
         paths = {row.peer: row for row in reversed(rows) if row.state == "down"}  # each node's first link
         found = problems.quorum_problems(status, paths)
+        if slow := problems.slow_network_problem(status, self._node.timeouts.shortfall(self._now())):
+            found = [slow, *(one for one in found if one["code"] != "no_quorum")]
         if self._node.replica.missing_writes() and not self._node.replica.failed_disks:
             found = [{**one, "fix": self._repair_hint()} if one["code"] == "store_read_only" else one for one in found]
         shared = [*self._store_problems(status["quorum"]["members"]), *self._shared]
@@ -117,6 +122,8 @@ class ClusterProblems:
             shared = [one for one in shared if one["code"] != "disk_error"]
         if missing := device_summary.witness_problem(status, self._repair_hint()):
             found.append(missing)
+        if unplaced := site_problem(status):
+            found.append(unplaced)
         if (fewer := tolerance_problem(status)) is None:
             self._tolerant_at = self._now()
         elif self._now() >= self._tolerant_at + SETTLING_TIME:
@@ -196,6 +203,14 @@ class ClusterProblems:
         absent = sorted(config.votes.keys() - set(node.configuration.members))
         return problems.repair_hint(config.name_of(best), [config.name_of(other) for other in absent])
 
+    def _is_sleep_abandoned(self) -> bool:
+        """Return True if `node sleep` has closed this node to guests, and has ended before it took the vote."""
+        node, config, tree = self._node, self._node.active_config.config, self._node.replica.state
+        file = tree.get(sleep_path(config.name_of(node.me)))
+        if file is None or node.me in config.sleeping or tree.get(lease_path(moving_lease(node.me))) is not None:
+            return False
+        return bytes(file.data) == node.sleep.boot.encode()
+
     def _own_report(self, members: tuple[int, ...]) -> NodeReport:
         name_of = self._node.active_config.config.name_of
         rows = [row for row in self._node.endpoint.links.path_rows() if row.peer in members]
@@ -208,6 +223,11 @@ class ClusterProblems:
         found = [*self._own.values(), *self._refused_joins()]
         if (damage := self._node.replica.damage_on_disk) and not self._node.replica.repairing:
             found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
+        sleeper, now = self._node.sleep, self._now()
+        if sleeper.obstacle and now >= sleeper.waiting_since + sleep.REPORT_DELAY and self._node.quorate(now):
+            found.append(sleep.unfinished_problem(self._node.me, me, sleeper.obstacle, sleeper.is_falling_asleep))
+        elif self._is_sleep_abandoned():
+            found.append(sleep.unfinished_problem(self._node.me, me, _ABANDONED, True))
         device = device_status(self._node, self._unix_time)
         device = device if self._node.device.client is not None else None  # it has no connection on purpose
         away = device_summary.connection_problem(device, self._node.me, name_of, self._unix_time(self._now()))
@@ -247,6 +267,8 @@ class ClusterProblems:
         """Return the problems found by comparing the versions and clocks that the nodes have reported."""
         node, now, name_of = self._node, self._now(), self._node.active_config.config.name_of
         ahead, versions = {node.me: 0.0}, {node.me: self._version}
+        # A report waits for the token and then for its delivery, so the clock of a far node seems to be behind.
+        delay = 2 * estimate_rotation(list(node.endpoint.links.round_trips(now).values()))
         for member in members:
             known = node.node_status.metrics.get(member)
             if member == node.me or known is None:
@@ -256,5 +278,5 @@ class ClusterProblems:
             if (report := clock_report.read_reports(lines)) is not None:
                 versions[member] = report.version
                 if report.ahead is not None:
-                    ahead[member] = report.ahead
+                    ahead[member] = max(report.ahead, min(0.0, report.ahead + delay))
         return [*problems.clock_problems(ahead, name_of), *problems.version_problems(versions, name_of)]

@@ -7,6 +7,7 @@ handler for each operation.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import time
 from collections import deque
@@ -17,14 +18,18 @@ from typing import Any
 from cfs.events import Outcome, ReadFailed, ReadReady
 from cfs.limits import LEVEL
 from cfs.node_status.service import ValueChanged
+from cfs.node_status.special_files import SPECIAL_FILES
 from cfs.replication.availability import LEAVING
 from clusterd import build
 from clusterd.auth import web_users
 from clusterd.control.codes import KEPT_EVENTS
+from clusterd.control.requests.files import Part
 from clusterd.control.responses.cluster import WebIdentity
 from clusterd.control.responses.programs import Programs
+from clusterd.control.responses.shutdown import ShutdownState
 from clusterd.control.responses.status import (
     Cut,
+    Delay,
     Event,
     LogEntry,
     PastEvents,
@@ -40,6 +45,7 @@ from clusterd.paths import (
     key_path,
     own_certificate_path,
     own_key_path,
+    sleep_path,
 )
 from clusterd.reconfig.agreement import ChangeConcluded
 from clusterd.reconfig.events import TrialEnded
@@ -65,11 +71,12 @@ from clusterd.server.handlers.network import NetworkMeasurements
 from clusterd.server.handlers.node_values import NodeValues
 from clusterd.server.handlers.pending_changes import PendingChanges
 from clusterd.server.handlers.record import Record
+from clusterd.server.handlers.shutdown import ClusterShutdown
 from clusterd.server.handlers.status import NodeViews
 from clusterd.server.handlers.store_waits import Reopening
 from clusterd.server.handlers.tree_history import TreeHistory
 from clusterd.state.damage import ENDED_SESSIONS, KNOWN_ADDRESSES, USED_CODES
-from transport.errors import NoQuorum, OutcomeUnknown
+from transport.errors import NoQuorum, OutcomeUnknown, Refused
 from transport.io.driver import Driver
 from transport.io.repeat import Repeater
 
@@ -101,6 +108,7 @@ class NodeHandlers:
         self.local = NodeValues(context)
         self.local_leases = LocalLeases(context, self.files.run)
         self.admin = Administration(context, self.local.write_log)
+        self.shutdown = ClusterShutdown(context)
         self.record = Record(
             self.local.write_log, host.log, host.authority, self._exists, time.monotonic, loop.call_later
         )
@@ -111,7 +119,7 @@ class NodeHandlers:
         self._ended_sessions = EndedSessions(
             values, time.time, partial(host.write_state, ENDED_SESSIONS), host.read_state(ENDED_SESSIONS)
         )
-        cluster = NodeCluster(node, self, self._measuring, host.keyring)
+        self._cluster = cluster = NodeCluster(node, self, self._measuring, host.keyring)
         self.admission = Admission(cluster, time.monotonic, time.time, host.log, self._passwords)
         self.login = Login(cluster, self._passwords, self._ended_sessions, time.time)
         self.device_votes = DeviceVotes(cluster, time.monotonic, host.log)
@@ -127,6 +135,8 @@ class NodeHandlers:
         self._store_watchers: list[Callable[[], None]] = []
         self.tree_number = 0
         """Incremented when a tree from another history replaces this one, which makes earlier revisions meaningless."""
+        self.last_texts: dict[str, str] | None = None
+        """The special files by name, once the daemon has announced that it stops for a restart. None until then."""
         self._life = os.urandom(8).hex()
         self._awaited_until = loop.time() + _AWAITED
         loop.call_later(_AWAITED, self.on_tree_change)
@@ -239,6 +249,14 @@ class NodeHandlers:
     def on_trial_ended(self, event: TrialEnded) -> None:
         self._context.pending.on_trial_ended(event)
 
+    def announce_restart(self) -> None:
+        """Notify the mounts that the daemon is about to stop for a restart, and send them the special files."""
+        self.last_texts = {}
+        for name in SPECIAL_FILES:
+            with contextlib.suppress(Refused):
+                self.last_texts[name] = self.local.specials.text(name)
+        self.on_tree_change()
+
     def refuse_all(self) -> None:
         """Refuse all new and all waiting operations, because this node is leaving the cluster."""
         self._context.leaving = True
@@ -262,6 +280,10 @@ class NodeHandlers:
     def watch_events(self, push: Callable[[Event], None]) -> Cancel:
         """Call `push` with each new event about membership, quorum, links, the store or the configuration."""
         return _subscribe(self._event_watchers, push)
+
+    def watch_shutdown(self, push: Callable[[ShutdownState], None]) -> Cancel:
+        """Call `push` whenever a shutdown of the cluster has advanced."""
+        return _subscribe(self.shutdown.watchers, push)
 
     def past_events(self) -> PastEvents:
         return {"events": list(self._past_events)}
@@ -291,6 +313,14 @@ class NodeHandlers:
         """Return True if this entry exists and the store accepts changes."""
         return not self._context.host.local and self._node.replica.write_refusal() is None and self._exists(path)
 
+    async def end_sleep(self) -> None:
+        """Delete the file that keeps guests away, once this node has its votes back after a boot. Raises Refused."""
+        node, path = self._node, sleep_path(self.node_name)
+        entry = node.replica.state.get(path) if self.may_change(path) else None
+        is_old = entry is not None and bytes(entry.data) != node.sleep.boot.encode()
+        if entry is not None and is_old and node.me not in node.active_config.config.sleeping:
+            await self._cluster.change({path: entry.revision}, [Part(op="rm", path=path)])
+
     def web_identity(self) -> WebIdentity:
         """Return the certificate and key of this node's web service, from the tree. Raises NoSuchEntry."""
         self._context.require_readable()
@@ -319,12 +349,12 @@ class NodeHandlers:
 
     # -- the lab ---------------------------------------------------------------------------------------------
 
-    def set_cuts(self, cuts: list[Cut]) -> None:
-        """Simulate network failures: drop the datagrams that match `cuts`.
+    def set_cuts(self, cuts: list[Cut], delays: list[Delay]) -> None:
+        """Simulate a bad network: drop the datagrams that match `cuts`, and hold back those that match `delays`.
 
         This replaces all earlier rules. Rules that concern only other nodes are ignored.
         """
-        self._context.host.set_cuts(cuts)
+        self._context.host.set_cuts(cuts, delays)
 
 
 def _load_password_check(values: StatusValues, host: DaemonServices, local: NodeValues) -> PasswordCheck:

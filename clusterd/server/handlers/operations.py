@@ -79,7 +79,7 @@ def _write_note(node: NodeHandlers, asked: ask.values.WriteLog, client: Client) 
 
 def _cut(node: NodeHandlers, asked: ask.node.CutList) -> status.Cuts:
     cuts: list[status.Cut] = [{"from": cut.from_, "to": cut.to, "link": cut.link} for cut in asked.cuts]
-    node.set_cuts(cuts)
+    node.set_cuts(cuts, [{"nodes": one.nodes, "round_trip_s": one.round_trip_s} for one in asked.delays])
     return {"cuts": cuts}
 
 
@@ -111,6 +111,13 @@ def _watch_quorum(node: NodeHandlers, _: Request, client: Client, ident: int) ->
     events = EventQueue(client, ident)
     events.cancel = node.watch_quorum(events.push)
     events.push(node.views.quorum())
+    return events
+
+
+def _watch_shutdown(node: NodeHandlers, _: Request, client: Client, ident: int) -> Subscription:
+    events = EventQueue(client, ident)
+    events.cancel = node.watch_shutdown(events.push)
+    events.push(node.shutdown.state())
     return events
 
 
@@ -170,6 +177,8 @@ _TABLE: Final = (
     ),
     _answer(ask.node.VerifyStore, lambda n, r: n.admin.verify_store()),
     _answer(ask.cluster.RotateKey, lambda n, r: n.admin.rotate_key(r.dry_run)),
+    _answer(ask.cluster.ShutDown, lambda n, r: n.shutdown.begin(r.within)),
+    _stream(ask.cluster.WatchShutdown, _watch_shutdown),
     # The replicated tree
     _answer_to(ask.files.Put, lambda n, r, client: _put(n, r, None, client)),
     _answer_to(ask.files.CompareAndSet, lambda n, r, client: _put(n, r, r.revision, client)),

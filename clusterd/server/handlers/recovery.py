@@ -20,7 +20,8 @@ from cfs.io.background import paced
 from cfs.node_status.cluster_log import MAX_TEXT
 from cfs.tree.entries import Entry
 from clusterd.auth.audit import clean
-from clusterd.config import amend, device_section
+from clusterd.config import amend, device_section, sleep_plan
+from clusterd.config.change_plan import node_votes
 from clusterd.config.draft import ConfigDraft
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.responses.recovery import Copy, Missing, Recovered, Recovery, Step
@@ -184,7 +185,7 @@ class ManualRecovery:
         self._write_log(text, _TAG, who.partition(" ")[0], _WARNING, pid)
         done: list[Step] = []
         arbiter = self._has_witness
-        if not arbiter:  # otherwise, the arbiter votes for this node once it has recorded the recovery
+        if not arbiter or not self._has_voter:  # otherwise, the arbiter's vote suffices once it has the record
             await self._become_quorate(done)
         await self._lead(done, arbiter)
         if self._node.active_config.config.device is not None and not arbiter:
@@ -204,6 +205,11 @@ class ManualRecovery:
             "loss": seen["loss"],
         }
 
+    @property
+    def _has_voter(self) -> bool:
+        """False if no member has a vote, as with nodes that wake after the loss of those that stayed."""
+        return any(self._node.votequorum.status().votes.values())
+
     def _has_settled(self) -> bool:
         """Return True once this node is quorate, its store accepts writes, and no new ring has to be formed."""
         replica = self._node.replica
@@ -212,12 +218,13 @@ class ManualRecovery:
     async def _lower_expected(self, done: list[Step]) -> None:
         """Lower the expected votes to the number of votes that are present."""
         votes = self._views.quorum()["votes"]
-        expected, total = votes["expected"], votes["total"]
+        expected, total = votes["expected"], votes["total"] + (not self._has_voter)
 
         def propose() -> None:
             self._driver.call_core(lambda now: self._node.set_expected_votes(total, now, for_good=True))
 
         await self._pending.change_expected(total, expected, propose)
+        await wait_until_async(lambda: self._has_voter, _OPENS, _POLL)
         done.append({"what": "expected", "text": f"expected votes {expected} -> {total}"})
 
     async def _become_quorate(self, done: list[Step]) -> None:
@@ -300,7 +307,7 @@ class ManualRecovery:
             nodes = steps.pop(0)
             names = self._names(nodes)
             try:
-                await self._change_config(partial(_without, nodes=nodes))
+                await self._change_config(partial(_without, nodes=nodes, members=self._members, me=self._node.me))
             except ConfigRefused as error:
                 if len(nodes) > 1 and is_too_much(error.problems):
                     steps = [[node] for node in nodes]
@@ -321,7 +328,11 @@ class ManualRecovery:
         return ", ".join(self._node.active_config.config.name_of(node) for node in nodes)
 
 
-def _without(draft: ConfigDraft, nodes: Iterable[NodeId]) -> None:
+def _without(draft: ConfigDraft, nodes: Iterable[NodeId], members: Iterable[NodeId], me: NodeId) -> None:
+    """Remove nodes. If no member has a vote, give one to this node."""
+    if not any(node_votes(draft, member) for member in members):
+        amend.set_votes(draft, me, 1)
+        sleep_plan.call_off_sleep(draft, me)
     for node in nodes:
         amend.remove_node(draft, node)
 

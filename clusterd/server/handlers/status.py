@@ -32,6 +32,7 @@ from clusterd.control.responses.status import Node as NodeShape
 from clusterd.health.verdict import VerdictSummary
 from clusterd.node.give_way import Notice
 from clusterd.node.node import Node
+from clusterd.paths import maintenance_path, sleep_path
 from clusterd.server.handlers.cluster_problems import ClusterProblems
 from clusterd.server.handlers.device import device_column, device_status
 from transport.ids import NO_RING, RingId
@@ -77,6 +78,8 @@ class NodeViews:
         self.problems = ClusterProblems(node, version, status=self.status, now=now, unix_time=self.unix_time)
         self.arbiter_address: Callable[[], str | None] = lambda: None
         """Returns the IP address at which this node is connected to its arbiter."""
+        self.is_join_pending: Callable[[], bool] = lambda: False
+        """Returns True while this host keeps the files that it had before its join."""
         self.reported_removal: RemovedInfo | None = None
         """The removal of this node, as reported by another node; None if none has been reported."""
 
@@ -93,6 +96,10 @@ class NodeViews:
         """
         goes_on = self._node.quorate(self._now()) and self._node.votequorum.has_majority
         return None if goes_on else self.reported_removal
+
+    def is_reopening(self) -> bool:
+        """Return True if the store is about to accept writes again (see Replica.is_reopening)."""
+        return self._node.replica.is_reopening(self._now())
 
     def unix_time(self, then: float) -> float:
         """Convert a time on the cores' clock to Unix time."""
@@ -124,6 +131,7 @@ class NodeViews:
         srp, offset = self._node.endpoint.srp, self.unix_time(0.0)
         votes, devices = self._node.votequorum.status().votes, device_column(self._node)
         members = set(self._node.configuration.members) if self._node.configuration is not None else set()
+        slow = self._node.timeouts.slow_peers(self._now())
         nodes: list[NodeShape] = [
             {
                 "id": listed.id,
@@ -132,10 +140,13 @@ class NodeViews:
                 "online": listed.id in members,
                 "local": listed.id == self._node.me,
                 "addresses": [listed.addresses[link] for link in sorted(listed.addresses)],
+                "site": listed.site or None,
                 "lag": srp.lag(listed.id) if listed.id in members else None,
                 "level": self._node.replica.levels.get(listed.id),
                 "qdevice": devices.get(listed.id),
                 "gives_way": _GIVES_WAY.get(self._node.give_way.notice_of(listed.id, self._now())),
+                "mode": self._mode(listed.id, listed.name),
+                "too_slow": listed.id in slow,
                 "held_until": round(until + offset, 3) if (until := srp.held_down_until(listed.id)) else None,
                 "reason": f"keeps failing: may rejoin once stable for {hold:g} s"
                 if (hold := srp.hold_down_seconds(listed.id))
@@ -144,6 +155,12 @@ class NodeViews:
             for _, listed in sorted(self._config.transport.nodes.items())
         ]
         return {"nodes": nodes}
+
+    def _mode(self, node: int, name: str) -> Literal["active", "maintenance", "sleeping"]:
+        tree = self._node.replica.state
+        if node in self._config.sleeping or tree.get(sleep_path(name)) is not None:
+            return "sleeping"
+        return "active" if tree.get(maintenance_path(name)) is None else "maintenance"
 
     def device(self) -> QuorumDevice | None:
         device = device_status(self._node, self.unix_time)
@@ -186,7 +203,9 @@ class NodeViews:
         return {"links": links, "dropped": counts}
 
     def config_text(self) -> ConfigText:
-        return {"config_version": self._config.config_version, "text": self._config.text.decode("utf-8", "replace")}
+        text = self._config.text.decode("utf-8", "replace")
+        active: ConfigText = {"config_version": self._config.config_version, "text": text}
+        return {**active, "pending": True} if self._node.agreement.pending_text else active
 
     def on_verified(self, result: Verification) -> None:
         """Record the result of reading the store back from disk."""
@@ -214,6 +233,7 @@ class NodeViews:
             "alarm": status.alarm,
             "level": self._node.replica.state.limits.level,
             "verified": self._verified,
+            "copies": len(self._node.replica.primary_members),
         }
 
     def _trial(self) -> Trial | None:
@@ -256,6 +276,7 @@ class NodeViews:
             "transport": "knet",
             "secure_auth": True,
             "standalone": config.standalone,
+            "joining": self.is_join_pending() and not config.votes.get(config.me),
             "removed": self.removed,
             "trial": self._trial(),
             "last_trial": self._last_trial(),
@@ -267,8 +288,10 @@ class NodeViews:
             "id": ring_text(srp.ring_id),
             "phase": srp.phase,
             "members": list(srp.members),
+            "route": list(srp.route),
             "detection_s": config.detection,
             "token_s": config.transport.totem.token,
+            "token_reason": self._node.timeouts.reason(self._now()),
         }
         quorum = self.quorum()
         status: Status = {
@@ -285,7 +308,11 @@ class NodeViews:
             "qdevice": self.device(),
         }
         tolerance = self._node.predict_tolerance(self._now())
-        status["may_fail"] = {"nodes": list(tolerance.nodes), "arbiter": tolerance.arbiter}
+        status["may_fail"] = {
+            "nodes": list(tolerance.nodes),
+            "arbiter": tolerance.arbiter,
+            "sites": list(tolerance.sites),
+        }
         status["tolerance"] = {
             "count": tolerance.count,
             "obstacle": tolerance.obstacle.value,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from itertools import count
 
@@ -11,13 +12,15 @@ from transport.errors import NoQuorum
 from transport.io.waiters import Waiters
 
 REOPEN_TIMEOUT = 0.5
-"""Maximum number of seconds that a write waits for the store to reopen. Refusals must reach the client within 1 s."""
+"""Seconds that a write waits for a closed store, unless the store is known to be reopening (`Replica.is_reopening`).
+Other refusals must reach the client within 1 s."""
 
 
 class Reopening:
     """Lets writes wait while a quorate node's store reopens.
 
     After a membership change, the store is closed for a few milliseconds, until the members have the new epoch on disk.
+    It takes longer if they have to wait for the arbiter, or for a member that has returned.
 
     changed: called whenever the tree state that clients see (`Mark`) may have changed, such as whether it is writable.
     """
@@ -36,10 +39,17 @@ class Reopening:
             self._closed_at = None
         elif self._closed_at is None:
             self._closed_at = self._loop.time()
-            self._loop.call_later(REOPEN_TIMEOUT, self._changed)  # `expected` returns False from that time on
+            self._loop.call_later(REOPEN_TIMEOUT, self._check_again, self._closed_at)
         self._changed()
         if usable:
             self.release(True)
+
+    def _check_again(self, closed_at: float) -> None:
+        """Report that `expected` may have changed, and repeat that until it has."""
+        if closed_at == self._closed_at:
+            if self.expected():
+                self._loop.call_later(REOPEN_TIMEOUT, self._check_again, closed_at)
+            self._changed()
 
     def release(self, retry: bool) -> None:
         """Wake up all operations that are waiting for the store to reopen.
@@ -55,15 +65,19 @@ class Reopening:
         """
         if not self._context.stays_quorate():
             return False
+        released = self._waiting.add(None)
         try:
-            return await self._waiting.wait(None, timeout=REOPEN_TIMEOUT)
-        except TimeoutError:
-            return False
+            await asyncio.wait([released], timeout=REOPEN_TIMEOUT)
+            while not released.done() and self.expected():
+                await asyncio.wait([released], timeout=REOPEN_TIMEOUT)
+            return released.done() and released.result()
+        finally:
+            self._waiting.discard(None, released)
 
     def expected(self) -> bool:
         """Return True if a write would currently wait for the store instead of being refused."""
         just_closed = self._closed_at is not None and self._loop.time() < self._closed_at + REOPEN_TIMEOUT
-        return just_closed and self._context.stays_quorate()
+        return (just_closed or self._context.views.is_reopening()) and self._context.stays_quorate()
 
 
 class Barriers:

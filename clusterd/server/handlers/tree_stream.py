@@ -11,6 +11,8 @@ in this order:
 
 A mark is sent on its own if the revision is unchanged but other fields of the mark have changed.
 
+Between two steps, {"restarting": {name: text}} announces that the daemon stops for a restart. It has the special files.
+
 If the client is not reading, only one step is kept in memory until it has been sent. The next step covers everything
 that has changed in the meantime. A client that reconnects with its last mark receives only newer changes.
 """
@@ -46,6 +48,7 @@ class TreeStream(Subscription):
         self._step: Iterator[Mapping[str, Any]] = iter(())
         self._open = True
         self._scheduled = False
+        self._announced = False
         self._cancel = node.watch_store(self._on_store_change)
 
     def _on_store_change(self) -> None:
@@ -78,6 +81,10 @@ class TreeStream(Subscription):
 
     def _start_step(self) -> bool:
         """Prepare the next update for the client's copy. Return False if there is nothing new."""
+        if self._node.last_texts is not None and not self._announced:
+            self._announced = True
+            self._step = iter(({"restarting": self._node.last_texts},))
+            return True
         if not self._node.store_readable:
             if self._sent_mark is None or not self._sent_mark["writable"]:
                 return False

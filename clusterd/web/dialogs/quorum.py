@@ -8,7 +8,7 @@ from starlette.requests import Request
 
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
-from clusterd.text import join_names
+from clusterd.text import is_missing, join_names
 from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from quorum.device.types import DEFAULT_PORT
 
@@ -67,7 +67,7 @@ async def remove_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
 
 async def lower_expected(_: Request, __: AsyncClient, status: Status) -> Dialog:
     """Return the dialog that lowers the expected votes while the missing nodes are temporarily switched off."""
-    missing = [node["name"] for node in status["nodes"] if not node["online"]]
+    missing = [node["name"] for node in status["nodes"] if is_missing(node)]
     named = join_names(missing) if missing else "every other node"
     return Dialog(
         command="expected",

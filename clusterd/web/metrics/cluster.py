@@ -10,6 +10,7 @@ from collections import Counter
 from typing import cast
 
 from clusterd.control.responses.status import Links, Status
+from clusterd.text import is_asleep
 from clusterd.web.metrics.exposition import Metric, counter, gauge
 
 
@@ -64,11 +65,13 @@ def _quorum(status: Status) -> list[Metric]:
 
 def _nodes(status: Status) -> list[Metric]:
     online = gauge("clusterd_node_online", "1 if the node is online, as this node sees it.")
+    asleep = gauge("clusterd_node_sleeping", "1 if the node is off on purpose, and has given up its vote.")
     lag = gauge("clusterd_node_lag_messages", "Messages that the node may not have received yet.")
     for node in status["nodes"]:
         online.add(node["online"], node=node["name"])
+        asleep.add(is_asleep(node), node=node["name"])
         lag.add(node["lag"], node=node["name"])
-    return [online, lag]
+    return [online, asleep, lag]
 
 
 def _links(links: Links) -> list[Metric]:

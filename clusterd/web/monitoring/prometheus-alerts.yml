@@ -33,7 +33,7 @@ groups:
             Run `clusterctl status` on {{ $labels.instance }}. It prints the reason, often a full or damaged disk.
 
       - alert: ClusterdNodeOffline
-        expr: max by (cluster, node) (clusterd_node_online) == 0
+        expr: max by (cluster, node) (clusterd_node_online) == 0 unless on (cluster, node) clusterd_node_sleeping == 1
         for: 2m
         labels: { severity: warning }
         annotations:

@@ -97,7 +97,7 @@ class Join(_Change):
     secret:      a join token, or the cluster's password.
     code:        the second-factor code of `admin`, used together with the password.
     fingerprint: the fingerprint of the member's certificate. Join tokens and the `join-info` string include it.
-    force:       join despite local guests and clock differences.
+    force:       join despite clock differences or a poor network.
     """
 
     kind: Literal["join"] = "join"

@@ -3,7 +3,7 @@ const same = (text) => text;
 const rules = {createHTML: same, createScriptURL: same};  // only for texts and scripts of our own server
 const trusted = self.trustedTypes ? trustedTypes.createPolicy("clusterd", rules) : rules;
 const output = document.getElementById("live");
-let wanted = false, running = false;
+let wanted = false, running = false, leaving = false;
 
 function parts() {
   return [...document.querySelectorAll(".part")];
@@ -21,13 +21,13 @@ function replace(name, digest, text) {
   countDown();
 }
 
-// Return whether a reload would lose nothing: no typed text, no open terminal, and no secret that is shown only once.
+// Return whether a reload would lose nothing: no pending form, typed text, open terminal or secret that is shown only once.
 function mayReload() {
-  return !document.querySelector("#terminal, #secret, main form[method=post] :is(textarea, select, input:not([type=hidden]))");
+  return !leaving && !document.querySelector("#terminal, #secret, main form[method=post] :is(textarea, select, input:not([type=hidden]))");
 }
 
 async function refresh() {
-  if (running || document.hidden) {
+  if (running || leaving || document.hidden) {
     wanted = true;
     return;
   }
@@ -151,6 +151,7 @@ document.addEventListener("submit", (event) => {
   const form = event.target;
   if (form.dataset.sent) event.preventDefault();
   form.dataset.sent = "yes";
+  leaving ||= "endsSession" in form.dataset;  // a refresh with the old session would be refused
   setTimeout(() => delete form.dataset.sent, 2000);
 });
 

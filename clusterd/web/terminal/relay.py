@@ -23,9 +23,10 @@ from starlette.websockets import WebSocket, WebSocketDisconnect, WebSocketState
 from websockets.asyncio.client import ClientConnection, connect
 from websockets.exceptions import ConnectionClosed, InvalidHandshake
 
-from clusterd.client import AsyncClient, ClientError, Denied, NotFound
+from clusterd.client import AsyncClient, ClientError, Denied, NoDaemon, NotFound
 from clusterd.control.responses.status import Node, Status
 from clusterd.paths import AUTHORITY
+from clusterd.web.assets import asset_variables
 from clusterd.web.callers import Callers, credential_of
 from clusterd.web.requests import address_of
 from transport.io.failures import log_exception
@@ -41,13 +42,13 @@ UNCHECKED_SECONDS = 60.0
 _CONNECT_TIMEOUT = 10.0
 _PIECE = 16 * 1024
 
-Output = AsyncIterator[bytes]
-Send = Callable[[str], Awaitable[None]]
+Output = AsyncIterator[str | bytes]
+Send = Callable[[str | bytes], Awaitable[None]]
 
 
 async def load_page(request: Request, _: AsyncClient, status: Status) -> Mapping[str, Any]:
     """Return the template variables for the terminal page."""
-    return {"node": _find_node(status, request.path_params["name"])}
+    return {"node": _find_node(status, request.path_params["name"]), **asset_variables()}
 
 
 class Terminals:
@@ -87,40 +88,46 @@ class Terminals:
         with contextlib.suppress(WebSocketDisconnect):
             try:
                 if node["local"]:
-                    await self._until_revoked(browser, _open_here(browser, credential, address))
+                    await until_revoked(self._callers, browser, _open_here(browser, credential, address))
                 else:
-                    await self._until_revoked(browser, _open_there(browser, node, credential, authority))
+                    await until_revoked(self._callers, browser, _open_there(browser, node, credential, authority))
             except OSError as error:
                 await browser.send_bytes(f"No terminal on {name}: {error.strerror or error}\r\n".encode())
+            except ClientError as error:
+                await browser.send_bytes(f"\r\nClosed: {error.message}; {error.hint}.\r\n".encode())
             if browser.application_state is WebSocketState.CONNECTED:
                 await browser.close()
 
-    async def _until_revoked(self, browser: WebSocket, terminal: Coroutine[Any, Any, None]) -> None:
-        """Run a terminal until it ends or its user is no longer an administrator. Raises the terminal's errors."""
-        running = asyncio.create_task(terminal)
-        revoked = asyncio.create_task(self._callers.wait_until_revoked(browser, "write", UNCHECKED_SECONDS))
-        tasks = running, revoked
-        try:
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-            await asyncio.wait([running], timeout=LAST_SECONDS)
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
-        if not running.cancelled():
-            running.result()
-        elif revoked.result():
-            await browser.send_bytes(b"\r\nYour session has ended. Log in again.\r\n")
-        else:
-            await browser.send_bytes(b"\r\nclusterd cannot check your session. Use SSH or the console.\r\n")
+
+async def until_revoked(callers: Callers, browser: WebSocket, relaying: Coroutine[Any, Any, None]) -> None:
+    """Run `relaying` until it ends, and raise its errors.
+
+    Raises Denied once the user is no longer an administrator, and NoDaemon if that cannot be checked.
+    """
+    running = asyncio.create_task(relaying)
+    revoked = asyncio.create_task(callers.wait_until_revoked(browser, "write", UNCHECKED_SECONDS))
+    tasks = running, revoked
+    try:
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([running], timeout=LAST_SECONDS)
+    finally:
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+    if not running.cancelled():
+        running.result()
+    elif revoked.result():
+        raise Denied("your session has ended", "log in again")
+    else:
+        raise NoDaemon("clusterd cannot check your session", "use SSH or the host's console")
 
 
 async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
     """Connect the browser to a terminal on this node. Raises OSError."""
     reader, writer = await asyncio.open_unix_connection(SOCKET)
 
-    async def send(text: str) -> None:
-        writer.write(text.encode())
+    async def send(data: str | bytes) -> None:
+        writer.write(data.encode() if isinstance(data, str) else data)
         await writer.drain()
 
     async def output() -> Output:
@@ -135,7 +142,7 @@ async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
         if not first:
             raise OSError("too many are open, or the service has failed; see journalctl -u 'clusterd-terminal@*'")
         await browser.send_bytes(first)
-        await _pass_messages(browser, output(), send)
+        await pass_messages(browser, output(), send)
     finally:
         writer.transport.abort()  # `close` would wait until the terminal has read everything
 
@@ -156,6 +163,14 @@ class _NodeConnection(ClientConnection):
 
 async def _open_there(browser: WebSocket, node: Node, credential: str, authority: bytes) -> None:
     """Connect the browser to a terminal on another node, through that node's web service. Raises OSError."""
+    async with await connect_node(browser, node, "/terminal", credential, authority) as other:
+        await pass_messages(browser, aiter(other), other.send)
+
+
+async def connect_node(
+    browser: WebSocket, node: Node, path: str, credential: str, authority: bytes
+) -> ClientConnection:
+    """Open a WebSocket to another node's web service, for the user with this credential. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False  # see _NodeConnection
     context.load_verify_locations(cadata=authority.decode("ascii"))
@@ -164,7 +179,7 @@ async def _open_there(browser: WebSocket, node: Node, credential: str, authority
     failures = []
     for host in node["addresses"]:
         connecting = connect(
-            f"wss://{node['name']}/terminal",
+            f"wss://{node['name']}{path}",
             host=host,
             port=port,
             ssl=context,
@@ -176,35 +191,25 @@ async def _open_there(browser: WebSocket, node: Node, credential: str, authority
             open_timeout=_CONNECT_TIMEOUT,
         )
         try:
-            other = await connecting
+            return await connecting
         except (InvalidHandshake, OSError) as error:
             failures.append(f"{host} port {port}: {error}")
-            continue
-
-        async def output() -> Output:
-            async for data in other:  # noqa: B023  used before the loop continues
-                yield data if isinstance(data, bytes) else data.encode()
-
-        async with other:
-            with contextlib.suppress(ConnectionClosed):
-                await _pass_messages(browser, output(), other.send)
-        return
     raise OSError("; ".join(failures))
 
 
 _DISCONNECTED = (OSError, ConnectionClosed, WebSocketDisconnect, RuntimeError)  # the last: a send after the close
 
 
-async def _pass_messages(browser: WebSocket, output: Output, send: Send) -> None:
+async def pass_messages(browser: WebSocket, output: Output, send: Send) -> None:
     """Pass messages on in both directions until one side disconnects."""
 
     async def pass_input() -> None:
-        async for text in browser.iter_text():
-            await send(text)
+        while (message := await browser.receive())["type"] == "websocket.receive":
+            await send(message.get("text") or message.get("bytes") or b"")
 
     async def pass_output() -> None:
         async for data in output:
-            await browser.send_bytes(data)
+            await (browser.send_text(data) if isinstance(data, str) else browser.send_bytes(data))
 
     running = [asyncio.create_task(pass_input()), asyncio.create_task(pass_output())]
     try:

@@ -21,9 +21,9 @@ from clusterd.web.terminal.messages import Input, InvalidMessage, Lines
 
 IDLE = 7200.0
 """Seconds without a key after which a terminal is closed. A session of the web interface lasts as long."""
-MAX_KEYS = 64 * 1024
-"""Maximum number of bytes for a program that does not read them. Further ones are dropped."""
-_PIECE = 16 * 1024
+MAX_KEYS = 4 << 20
+"""Maximum number of bytes that wait for the program, and so the size of a paste. Further ones are dropped."""
+_PIECE, _LAST_OUTPUT = 16 * 1024, 64 * 1024
 _SEND_TIMEOUT, _END_WITHIN = 60.0, 10.0
 _IUTF8 = 0x4000  # from asm/termbits.h, missing in the termios module
 
@@ -136,7 +136,7 @@ class Session:
 
     def _pass_rest(self) -> None:
         """Send the remaining output of the program, which has exited."""
-        left = MAX_KEYS
+        left = _LAST_OUTPUT
         while left > 0 and (data := self._read()):
             self._browser.sendall(data)
             left -= len(data)

@@ -55,3 +55,13 @@ def test_a_write_in_an_adopted_tree_is_acknowledged_only_if_it_is_kept(kept: boo
     adopted.apply(put(b"x", time=1), 1)
     requests.on_tree_replaced(adopted)
     assert bool(events) == kept and bool(requests) != kept
+
+
+def test_an_earlier_write_does_not_delay_one_with_a_shorter_deadline():
+    events: list[Event] = []
+    requests = PendingRequests(StoreSettings(deadline=30.0), lambda index: (1,), lambda index: True, events.append)
+    requests.add_write(put(b"x", time=1), 0.0)
+    requests.set_deadline(5.0, 1.0)
+    requests.add_write(Operation(b"j" * 16, Kind.PUT, "b", b"y"), 2.0)
+    requests.fail_expired(7.0)
+    assert len(events) == 2 and not requests

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -38,7 +39,7 @@ def test_comparing_the_fingerprint_does_not_change_the_measured_clock_difference
     """The clocks are compared only after the user has confirmed the certificate, because confirming takes time."""
     clock = Clock()
     monkeypatch.setattr(join, "time", clock)
-    nothing = cast(Any, None)
-    joining = join.JoinAttempt(nothing, nothing, cast(Any, Member(clock)), nothing, print)
+    nothing, request = cast(Any, None), cast(Any, SimpleNamespace(site=""))
+    joining = join.JoinAttempt(nothing, nothing, cast(Any, Member(clock)), request, print)
     assert joining.contact_member() == "prod"
     assert joining._skew == pytest.approx(-0.2)

@@ -15,6 +15,7 @@ import pytest
 
 from cfs.limits import LEVEL
 from clusterd.admin import join, join_info
+from clusterd.admin.belongings import Belongings
 from clusterd.admin.join import JoinAttempt, JoinRequest
 from clusterd.admin.names import LinkAddress
 from clusterd.admin.processes.service import Started
@@ -22,6 +23,7 @@ from clusterd.admin.undo import guard
 from clusterd.client import ConfigRefused, Conflict, Denied, Failed, NoDaemon, NotFound, OutcomeUnknown
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
+from clusterd.config.storage_file import LOCAL
 from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
@@ -35,6 +37,7 @@ ALONE = amend.next_version((BASE + nodelist(node(3))).encode(), lambda draft: am
 OLD_FILES = {"corosync.conf": ALONE, "authkey": b"old key", "identity.key": b"old identity"}
 ADMITTED = BASE + nodelist(node(1), node(2), node(3, "quorum_votes: 0"))
 CLUSTER_KEY = b"k" * 256
+OWN = Belongings({100: ("qemu-server", b"name: web\n")})
 
 
 class Host:
@@ -76,7 +79,7 @@ class Host:
 
     def join(self, **options: Any) -> Started:
         attempt = self.attempt(**options)
-        return attempt.run(attempt.check(()), ())
+        return attempt.run(attempt.check())
 
     @property
     def files(self) -> dict[str, bytes]:
@@ -181,6 +184,13 @@ def test_a_member_with_another_protocol_is_refused(host: Host):
         host.attempt()
 
 
+def test_a_site_is_sent_only_to_a_member_that_knows_sites(host: Host):
+    with pytest.raises(Failed, match="does not know sites"):
+        host.attempt(site="east")
+    host.join()
+    assert "site" not in host.sent["/join"]
+
+
 def test_a_member_that_is_starting_is_contacted_again_but_an_impostor_is_not(host: Host):
     host.failures["hello"] = [Failed("refused"), Denied("unexpected certificate")]
     with pytest.raises(Denied):
@@ -199,26 +209,43 @@ def test_the_cluster_receives_all_that_it_has_to_check(host: Host, knows_levels:
     host.now = 100.0
     if not knows_levels:
         del host.replies["hello"]["level"]
-    host.attempt(nodeid=9).check((101,))
+    host.attempt(nodeid=9).check()
     sent = host.sent["/join/check"]
-    assert (sent["links"], sent["nodeid"], sent["guests"], sent["skew"]) == ({"0": "10.0.0.3"}, 9, [101], 100.0)
+    assert (sent["links"], sent["nodeid"], sent["skew"]) == ({"0": "10.0.0.3"}, 9, 100.0)
     assert sent.get("level") == (LEVEL if knows_levels else None)
 
 
 @pytest.mark.parametrize("force, problems, warnings", [(False, ["name", "clock"], []), (True, ["name"], ["clock"])])
 def test_force_overrides_only_the_problems_that_allow_it(host: Host, force: bool, problems: Any, warnings: Any):
     host.replies["/join/check"]["problems"] = [{"message": one, "forced": one == "clock"} for one in ("name", "clock")]
-    plan = host.attempt(force=force).check(())
+    plan = host.attempt(force=force).check()
     assert (plan.problems, plan.warnings) == (problems, warnings)
+
+
+@pytest.mark.parametrize("is_current", [True, False])
+def test_guests_join_only_through_a_member_that_reserves_their_numbers(host: Host, is_current: bool):
+    """A member of version 0.3.0 would refuse the field. With --force, it would admit the host without its guests."""
+    host.replies["hello"] |= {"belongings": True} if is_current else {}
+    plan = host.attempt(force=True, own=OWN).check()
+    assert (bool(plan.problems), "belongings" in host.sent["/join/check"]) == (not is_current, is_current)
+
+
+def test_a_host_without_guests_joins_through_an_older_member_without_its_storages(host: Host):
+    plan = host.attempt(own=Belongings(storages={"local": LOCAL})).check()
+    assert (plan.problems, len(plan.warnings)) == ([], 1)
+
+
+def test_a_protected_guest_prevents_even_a_forced_join(host: Host):
+    assert len(host.attempt(force=True, own=Belongings(protected=(100,))).check().problems) == 1
 
 
 def test_a_store_that_cannot_be_quarantined_prevents_even_a_forced_join(host: Host):
     (host.paths.state / "store").symlink_to("another disk")
-    assert len(host.attempt(force=True).check(()).problems) == 1
+    assert len(host.attempt(force=True).check().problems) == 1
 
 
 def test_an_address_given_by_the_user_is_not_replaced(host: Host):
-    assert host.attempt({0: LinkAddress("127.0.0.1")}).check(()).addresses == {0: "127.0.0.1"}
+    assert host.attempt({0: LinkAddress("127.0.0.1")}).check().addresses == {0: "127.0.0.1"}
 
 
 @pytest.mark.parametrize(
@@ -243,7 +270,7 @@ def test_probes_are_answered_only_for_the_members_and_their_secret(host: Host, m
     monkeypatch.setattr(join, "answer_probes", lambda *given: contextlib.nullcontext(answered.extend(given)))
     host.replies["/join/measure"] = {"probes": []}
     attempt = host.attempt()
-    attempt.measure_network(attempt.check(()), ())
+    attempt.measure_network(attempt.check())
     assert answered == [{0: 5405}, bytes.fromhex(host.sent["/join/measure"]["probe"]), [(0, "10.0.0.1")]]
 
 
@@ -344,6 +371,21 @@ def test_a_join_that_misses_its_deadline_is_rolled_back_even_without_the_member(
     with pytest.raises(Failed, match=reason):
         host.join()
     assert (host.files, host.daemon) == (OLD_FILES, ALONE)
+
+
+def test_a_host_keeps_its_tree_if_its_guests_have_changed_since_the_checks(host: Host):
+    with pytest.raises(Failed, match="have changed"):
+        host.join(own=OWN)
+    assert (host.files, host.daemon) == (OLD_FILES, ALONE) and "/join/back" in host.sent
+
+
+def test_a_host_does_not_request_its_vote_without_its_guests(host: Host, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(join, "read_belongings", lambda *_: OWN)
+    monkeypatch.setattr(join, "write_guests", lambda *_: host._step("guests"))
+    host.failures["guests"] = [Failed("no longer reserved")]
+    with pytest.raises(Failed, match="no longer reserved"):
+        host.join(own=OWN)
+    assert (host.files, host.votes) == (OLD_FILES, 0)
 
 
 def test_a_host_that_is_not_admitted_keeps_its_daemon_running(host: Host):

@@ -149,6 +149,13 @@ def test_old_tokens_and_locks_are_not_restored(host: Host) -> None:
     assert host.store().state.entries.keys() == {"priv", "priv/locksmith"}
 
 
+def test_the_copy_is_not_in_maintenance(host: Host) -> None:
+    folders, work = ["ha", "nodes", "nodes/two"], ["ha/maintenance", "nodes/two/maintenance", "nodes/two/sleep"]
+    files = [file(path, at, b"" if path in work else None) for at, path in enumerate([*folders, *work], 1)]
+    host.restore(replace(BACKUP, files={one.path: one for one in files}))
+    assert host.store().state.entries.keys() == {*folders}
+
+
 def test_the_copy_has_no_key_of_the_original(host: Host) -> None:
     """Of the credentials for the arbiter, it keeps only the certificate, which is useless without a token."""
     original = credentials()

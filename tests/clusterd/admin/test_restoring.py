@@ -113,3 +113,9 @@ def test_an_old_lock_is_not_restored_even_by_name(path: str) -> None:
 def test_old_records_of_the_cluster_are_restored_only_by_name(path: str) -> None:
     assert exclusion_reason(path, [path.rpartition("/")[0]])
     assert not exclusion_reason(path, [path])
+
+
+@pytest.mark.parametrize("path", ["ha/maintenance", "ha/away/100", "nodes/n1/maintenance", "nodes/n1/sleep"])
+def test_planned_work_of_the_past_does_not_begin_again(path: str) -> None:
+    """The first file would suspend all fencing for as long as a day."""
+    assert exclusion_reason(path, [path])

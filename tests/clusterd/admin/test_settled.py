@@ -52,7 +52,7 @@ def run_join(monkeypatch: pytest.MonkeyPatch, steps: list[str], error: BaseExcep
 
     monkeypatch.setattr(join.JoinAttempt, "_join", fail)
     nothing = cast(Any, None)
-    return join.JoinAttempt(nothing, nothing, nothing, nothing, steps.append).run(nothing, ())
+    return join.JoinAttempt(nothing, nothing, nothing, nothing, steps.append).run(nothing)
 
 
 STAYS = "the cluster has already given this host its vote, so it stays a member"

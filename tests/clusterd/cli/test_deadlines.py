@@ -37,7 +37,8 @@ FAST = "fs put a; lock run a --no-wait -- true; quorum --watch; api-token create
 OTHERS = """
     status; quorum; wait-quorum --timeout 1; node list; link list; update status; events; events --follow;
     link check; explain quorum; explain failover; compat status; join-info; node invite; password --remove;
-    node remove n3 --yes;
+    node remove n3 --yes; node maintenance n1 on; node maintenance n1 off; node sleep n3 --yes; node wake n3;
+    shutdown;
     recover --yes 3; backup out --passphrase-file in; expected 2; config reload; config undo;
     link add 2 n1=10.0.2.1 n2=10.0.2.2 n3=10.0.2.3; link set 0 --priority 2; link remove 1;
     node set n2 --votes 2; node rename n2 db2; config show; config get totem.token; config edit;
@@ -52,6 +53,13 @@ OTHERS = """
     guest create; guest destroy 100 --yes; guest shutdown 100; guest stop 100; guest reset 100; guest console 100;
     guest log 100; guest migrate 100 n2; guest drain n1; guest take 100 --from n2 --yes; guest protect 100;
     guest unprotect 100; guest replicate 100 n2; guest next-id; guest release; storage list;
+    guest renumber 100 101; guest screen 100; storage rename local other;
+    guest set 100 cores=2; guest import 100 local:import/a local; guest resize 100 scsi0 1G; guest eject 100;
+    guest template 100; guest clone 100; guest rule; guest backup 100; guest backups; guest restore local:backup/vm-1-a;
+    qm set 100 --cores 2; qm clone 100 101; qm template 100; qm resize 100 scsi0 1G; qm disk resize 100 scsi0 1G;
+    qm importdisk 100 local:import/a local; qm disk import 100 local:import/a local;
+    qm reboot 100; qm cloudinit update 100;
+    maintenance on; maintenance off;
     pvecm status; pvecm nodes; pvecm expected 2;
     pvecm delnode n3; pvecm qdevice remove; pvecm qdevice setup 127.0.0.1; qm list; qm config 100; qm create 100;
     qm destroy 100; qm migrate 100 n2; qm reset 100; qm shutdown 100; qm start 100; qm status 100; qm stop 100;

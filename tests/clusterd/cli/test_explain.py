@@ -150,7 +150,7 @@ def test_failover_uses_active_timeouts(ctl: Ctl, node: ServedNode):
     plain = ctl("explain", "failover")
     assert (plain.status, plain.err) == (0, "")
     lines = plain.out.splitlines()
-    assert "the token is lost                      0.60 s  totem.token (default)" in lines
+    assert "the token is lost                      0.60 s  totem.token (not set)" in lines
     assert "in total, until the node is excluded   0.84 s" in lines
     assert "- n2 and n3: data uses link 0; 0.37 s after a failure, it switches to link 1" in lines
     assert max(map(len, lines)) <= 80

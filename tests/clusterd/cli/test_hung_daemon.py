@@ -46,4 +46,4 @@ def test_a_join_does_not_replace_its_files(monkeypatch: pytest.MonkeyPatch) -> N
     monkeypatch.setattr(Client, "__init__", hang)
     monkeypatch.setattr(join.guard, "clean_up_if_killed", lambda _: pytest.fail("the join has begun"))
     with pytest.raises(NoDaemon):
-        join.JoinAttempt(place, place, place, place, print).run(place, ())
+        join.JoinAttempt(place, place, place, place, print).run(place)

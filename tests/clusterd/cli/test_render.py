@@ -188,6 +188,21 @@ def test_a_node_that_gives_way_is_shown_with_the_reason(why: Any, state: str):
     assert f"  {state}  " in drawn(render.nodes(rows))
 
 
+@pytest.mark.parametrize(
+    ("facts", "state"),
+    [
+        ({"mode": "sleeping", "online": False, "votes": 0}, "sleeping"),
+        ({"mode": "sleeping", "online": True, "votes": 0}, "online, sleep mode"),
+        ({"mode": "sleeping", "online": False, "votes": 1}, "offline, sleep mode"),
+        ({"mode": "maintenance"}, "online, maintenance"),
+    ],
+)
+def test_the_table_shows_the_mode_of_a_node(facts: Any, state: str):
+    rows = FakeBackend().status()["nodes"]
+    rows[2] |= facts
+    assert f"  {state}  " in drawn(render.nodes(rows))
+
+
 def test_eight_links_fit_a_terminal():
     """Long columns are wrapped, and no address is lost."""
     backend = FakeBackend()
@@ -210,9 +225,11 @@ def test_lab_status():
     arbiter = {"state": "running", "pid": 900, "exit": None}
     answer = {"lab": "default", "dir": "/var/tmp/x", "base": 77, "links": 2, "nodes": rows, "arbiter": arbiter}
     answer["cuts"] = cuts
+    answer["delays"] = [{"nodes": pair, "round_trip_s": 0.03} for pair in ([1, 2], [2, 3])]
     text = drawn(lab(answer, {1: FakeBackend().status()}))
     assert in_order(text, "1 n1", "running", "812", "yes", "1.1a8", "1, 2, 3", "stopped (SIGKILL)", "failed (exit 1)")
     assert in_order(text, "arbiter", "900", "Cut: arbiter <-> 2\n", "Cut: 1 <-> 2 on link 0, 1", "Cut: 1 --> 3 on link")
+    assert [line.rstrip() for line in text.splitlines() if "Delay" in line] == ["Delay: 1, 3 <-> 2: 30 ms"]
     assert max(len(line.rstrip()) for line in text.splitlines()) <= 80
 
 

@@ -38,6 +38,8 @@ CLUSTER = {
     "rename": "rename --node n3 n9",
     "node set": "node set n2 --votes 2",
     "node rename": "node rename n3 n9",
+    "node maintenance": "node maintenance n2 off",
+    "node wake": "node wake n2",
     "expected": "expected 3",
     "reload": "reload",
     "delnode": "delnode n3 --yes",
@@ -70,6 +72,11 @@ ACTIONS = {
     "api-token create": "never replaces a token",
     "storage allow": "reports that the place is allowed already, but changes a file in /etc",
     "storage withdraw": "reports that the place is withdrawn already, but changes a file in /etc",
+    "storage rename": "reports that the storage has that name already: see tests/guests/service/test_renaming.py",
+    "maintenance on": "begins the window anew",
+    "maintenance off": "ends a window, if there is one, and needs the service for guests",
+    "node sleep": "reports that the node sleeps already, but powers a host off the first time",
+    "shutdown": "joins a shutdown that is in progress",
     "manual": "writes files that the caller has named",
 }
 """Commands that never report "already", with the reason."""

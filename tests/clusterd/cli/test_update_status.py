@@ -140,3 +140,10 @@ def test_invalid_values_are_ignored(data: bytes) -> None:
 def test_a_value_of_a_later_version_can_be_read() -> None:
     known = RunningVersion("1", 5.0, 2, "compiled")
     assert RunningVersion.decode(json.dumps({**known._asdict(), "later": 1}).encode()) == known
+
+
+def test_a_sleeping_node_is_woken_for_its_update() -> None:
+    found = report({1: "0.10.0", 2: "0.10.0", 3: "0.9.0"}, online={1, 2})
+    found._status["nodes"][2] |= {"mode": "sleeping", "votes": 0}
+    assert lines(found)[1] == "n3 sleeps. First run: clusterctl node wake n3"
+    assert to_text(update.text(found)).splitlines()[3].split()[:2] == ["n3", "sleeping"]

@@ -61,6 +61,17 @@ async def test_pacemaker_gets_the_default_timeouts_of_corosync() -> None:
         host.fencing.on_leave(FENCER)
 
 
+async def test_a_longer_timeout_that_the_network_needs_is_kept() -> None:
+    """With corosync's shorter one, healthy nodes would be fenced."""
+    memory = formed()
+    hosts = [Host(memory, number) for number in (1, 2, 3)]
+    hosts[0].node.timeouts.expect_host([1.0], memory.now)
+    await until(lambda: all(host.node.agreement.shortest_exclusion == 5.0 for host in hosts), *hosts)
+    hosts[0].fencing.on_join(FENCER)
+    await until(lambda: all(host.times == ("4350", "650") for host in hosts), *hosts)
+    hosts[0].fencing.on_leave(FENCER)
+
+
 async def test_other_programs_change_nothing() -> None:
     memory = formed()
     host = Host(memory, 1)

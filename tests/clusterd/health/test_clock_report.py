@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 
 from clusterd.health.clock_report import ReportedClock, publish_clock, read_reports
+from tests.clusterd.memory import MemoryCluster
+from tests.clusterd.server.handlers.views import views_of
 
 
 def test_a_report_has_the_version_and_the_clock() -> None:
@@ -40,3 +42,17 @@ def test_a_clock_that_was_set_is_noticed_after_two_reports(step: float) -> None:
     before = [(when, f"0.1.0:{when}") for when in (10.0 * count for count in range(28))]
     after = [(when, f"0.1.0:{when + step}") for when in (280.0, 290.0)]
     assert read_reports(before + after) == ReportedClock("0.1.0", step)
+
+
+@pytest.mark.parametrize(
+    "round_trip, ahead, is_wrong", [(0.7, -1.5, False), (0.001, -1.5, True), (0.7, -4.0, True), (0.7, 1.5, True)]
+)
+def test_the_delay_of_a_far_ring_is_no_wrong_clock(
+    monkeypatch: pytest.MonkeyPatch, round_trip: float, ahead: float, is_wrong: bool
+) -> None:
+    memory = MemoryCluster(3)
+    memory.run(1.0)
+    node = memory.hosts[1].node
+    monkeypatch.setattr(node.endpoint.links, "round_trips", lambda _: {2: round_trip, 3: round_trip})
+    monkeypatch.setattr("clusterd.health.clock_report.read_reports", lambda _: ReportedClock("0.1.0", ahead))
+    assert bool(views_of(memory, node).problems._compare_clocks((1, 2, 3))) == is_wrong

@@ -7,6 +7,9 @@ from functools import partial
 
 import pytest
 
+from clusterd.admin.quorum_report import QuorumReport
+from clusterd.cli.explain import quorum_text
+from clusterd.cli.render import to_text
 from clusterd.control.responses.status import Status
 from clusterd.node import arbiter_view
 from clusterd.server.handlers.cluster_problems import SETTLING_TIME
@@ -51,6 +54,45 @@ def test_a_healthy_cluster(votes: tuple[int, ...], quorum: str, sentence: str, n
     assert outlook(cluster) == (sentence, nodes, None)
 
 
+def at_sites(places: str) -> MemoryCluster:
+    """Return a running cluster with a letter for each node's site, or `-` for none."""
+    text = config_text(len(places))
+    for node, site in enumerate(places, 1):
+        text = text.replace(
+            f"name: n{node}\n".encode(), f"name: n{node}\n".encode() + f"  site: {site}\n".encode() * (site != "-")
+        )
+    cluster = MemoryCluster(len(places), text)
+    cluster.run(2.0)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("places", "sentences", "sites"),
+    [
+        ("AAA", "Any one node may fail.", []),
+        ("ABC", "Any one node may fail. Any one site may fail.", ["A", "B", "C"]),
+        ("ABA", "Any one node may fail. Site B may fail, but not A.", ["B"]),
+        ("AB-", "Any one node may fail. No site may fail.", []),
+    ],
+)
+def test_which_site_may_fail(places: str, sentences: str, sites: list[str]) -> None:
+    status = status_of(at_sites(places))
+    assert (status["verdict"].partition(". ")[2], status["may_fail"]["sites"]) == (sentences, sites)
+    fixes = [one["fix"] for one in status["problems"] if one["code"] == "site_missing"]
+    assert fixes == ["clusterctl node set n3 --site NAME"] * ("-" in places)
+
+
+def test_explain_quorum_has_a_row_for_each_site() -> None:
+    cluster = at_sites("ABABA")
+    report = QuorumReport(status_of(cluster), cluster.hosts[1].node.active_config.config.quorum)
+    lines = [" ".join(line.split()) for line in to_text(quorum_text(report)).splitlines()]
+    assert {"Site B may fail, but not A.", "site A 2 3 lose quorum", "site B 3 3 stay quorate"} <= set(lines)
+    assert report.answer()["sites"] == [
+        {"name": "A", "nodes": [1, 3, 5], "quorate_without": False},
+        {"name": "B", "nodes": [2, 4], "quorate_without": True},
+    ]
+
+
 def test_nothing_is_promised_without_quorum() -> None:
     cluster = plain((1, 1, 1))
     cluster.run(2.0)
@@ -86,7 +128,7 @@ def test_an_arbiter_that_cannot_write_is_of_no_use() -> None:
     cluster.run(31.0)
     status = status_of(cluster)
     assert status["verdict"] == "Quorate: 2 of 2 nodes. None of them may fail: the arbiter cannot write."
-    assert status["may_fail"] == {"nodes": [], "arbiter": True}
+    assert status["may_fail"] == {"nodes": [], "arbiter": True, "sites": []}
 
 
 def test_an_empty_arbiter_that_only_one_node_reaches_has_no_record() -> None:

@@ -45,6 +45,6 @@ async def test_systemd_and_the_next_version_receive_the_sockets(monkeypatch: pyt
         assert await listener.serve("corosync", str(tmp_path / "sock"), SilentLog()) == listener.REPLACED
         message, (stored,), _, _ = socket.recv_fds(systemd, 100, 5)
     os.close(stored)
-    assert message == b"FDSTORE=1" and find_holder(NAME) is not None
+    assert message == b"FDSTORE=1\nFDNAME=stored" and find_holder(NAME) is not None
     listen(NAME).close()
     assert find_holder(NAME) is None

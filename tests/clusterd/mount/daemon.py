@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import io
 from collections.abc import Callable
 
 from pydantic import ValidationError
@@ -16,9 +17,11 @@ from clusterd.control.requests.files import Part
 from clusterd.control.tree_steps import mark_of, step
 from clusterd.mount.daemon_client import failure_of
 from clusterd.mount.events import Failure, Fetch, KernelChange
+from clusterd.mount.filesystem import FileSystem
 from clusterd.server.handlers.tree_operations import transaction
 from clusterd.server.handlers.tree_stream import events
 from tests.cfs.building import fresh_id, op, run
+from tests.clusterd.mount.kernel_model import NOW
 from tests.clusterd.mount.vfs import Vfs
 from transport.errors import NoQuorum
 
@@ -162,3 +165,19 @@ class Mount(Vfs):
     def connect(self) -> None:
         self.away = self.behind = False
         self.follow()
+
+    def pause(self) -> None:
+        self.system.pause()
+        self.pump()
+
+    def snapshot(self) -> bytes:
+        self.system.save(file := io.BytesIO())
+        return file.getvalue()
+
+    def take_over(self, snapshot: bytes) -> None:
+        """Replace the mount's process with one that continues from this snapshot. The kernel stays as it is."""
+        self.system, self.timers = FileSystem(0, None, self, lambda: NOW), 0
+        self.system.restore(io.BytesIO(snapshot))
+        self.follow()
+        self.system.resume()
+        self.pump()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
-from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Output, Timer
+from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Output, Released, Timer
 from clusterd.mount.filesystem import FileSystem
 from clusterd.mount.fuse import requests
 from clusterd.mount.fuse.replies import Notification, Opened
@@ -201,6 +201,9 @@ class KernelModel:
             self._daemon.fetch(output)
         elif isinstance(output, Timer):
             self._daemon.start_timer(output.seconds)
+        elif isinstance(output, Released):
+            for request in output.requests:
+                self.system.serve(request)
         elif isinstance(output, LogLine):
             self.log.append(output.text)
         elif isinstance(output, Notice):

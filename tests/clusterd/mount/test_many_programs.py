@@ -16,6 +16,7 @@ import pytest
 
 from clusterd.mount.events import Failure, KernelChange
 from tests.clusterd.mount.daemon import Mount, Store
+from tests.harness.tiers import first_are_fast
 from tests.sim.checkers import mounts
 from tests.sim.clock import Clock
 from tests.sim.programs import ROOT, MountPoint, Program, ProgramRecords
@@ -30,6 +31,7 @@ class Slow(Mount):
     clock: Clock
     random: Random
     said = 0.0
+    restarting = False
 
     def _soon(self, action: Callable[[], None]) -> None:
         self.clock.after(self.random.choice((0.0, 0.001, 0.02)) * self.random.random(), action)
@@ -38,7 +40,9 @@ class Slow(Mount):
         self._soon(lambda: self.answer(change, first=self.random.random() < 0.5))
 
     def answer(self, change: KernelChange, first: bool = False) -> None:
-        if self.away or not self.store.writable:
+        if self.restarting:  # as DaemonClient does
+            self.clock.after(0.01, self.answer, change, first)
+        elif self.away or not self.store.writable:
             self.system.on_changed(change.token, Failure(errno.EROFS))
             self.pump()
         else:
@@ -112,10 +116,53 @@ class World:
         self.clock.run(SECONDS + 4.0)
 
 
+class PlannedWorld(World):
+    """Has no faults, but restarts daemons and replaces the processes of mounts, also at the same time."""
+
+    handovers = 0
+
+    def trouble(self) -> None:
+        mount = cast(Slow, self.random.choice(self.places).vfs)
+        if self.random.random() < 0.7:
+            if not mount.system._held.paused:
+                mount.pause()
+                self._hand_over(mount)
+        elif not mount.restarting:
+            mount.restarting = True
+            mount.system.on_restart({})
+            mount.disconnect()
+            self.clock.after(0.3 * self.random.random(), self._end_restart, mount)
+        self.clock.after(0.1 * self.random.random(), self.trouble)
+
+    def _hand_over(self, mount: Slow) -> None:
+        if mount.system.can_save():
+            mount.take_over(mount.snapshot())
+            self.handovers += 1
+        else:
+            self.clock.after(0.002, self._hand_over, mount)
+
+    def _end_restart(self, mount: Slow) -> None:
+        mount.restarting = False
+        mount.connect()
+        mount.system.on_restart_ended()
+        mount.pump()
+
+
+@pytest.mark.parametrize("seed", first_are_fast(1, range(8)))
+def test_no_program_notices_a_restart(seed: int) -> None:
+    world = PlannedWorld(seed)
+    check_answers(world)
+    assert [answer for answer in world.told.counts if answer.endswith(("refused", "lost", "EIO"))] == []
+    assert world.handovers > 20
+
+
 @pytest.mark.parametrize("seed", range(4))
 def test_every_answer_is_right(seed: int) -> None:
+    check_answers(World(seed))
+
+
+def check_answers(world: World) -> None:
     """No acknowledged write is lost, no mount goes back in time, files are complete, and every call is answered."""
-    world = World(seed)
     world.run()
     assert [program.number for program in world.programs if program.busy] == []
     files = world.store.files()

@@ -273,3 +273,36 @@ async def test_calls_to_a_silent_daemon_end(daemon: Daemon, monkeypatch: pytest.
     assert await daemon.outcome(SILENCE) == Failure(errno.ETIMEDOUT)
     await wait_until_async(lambda: texts)
     assert texts == [None]
+
+
+def marked(store: Store, writable: bool) -> Mapping[str, Any]:
+    return {"mark": mark_of(store.state, "n1", 1, "h", None if writable else NoQuorum("alone"))}
+
+
+async def test_a_change_waits_until_the_next_daemon_accepts_it(
+    daemon: Daemon, store: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Neither the last marks of the old daemon nor the first ones of the new daemon end the wait."""
+    monkeypatch.setattr(daemon_client, "REFUSAL_TIMEOUT", 0.0)
+    daemon.streams = [[{"restarting": {}}, marked(store, True)], [marked(store, False)]]
+    await daemon.start()
+    await wait_until_async(lambda: daemon.mount.system.connected)
+    outcome = asyncio.ensure_future(daemon.outcome(77))
+    await wait_until_async(lambda: daemon.session._parked or outcome.done())
+    assert daemon.requests == []
+    daemon.session._on_event(marked(store, True))
+    assert await outcome == 77
+
+
+@pytest.mark.parametrize(("answer", "result"), [(NoQuorum("leaving"), errno.EROFS), (LOST, errno.ETIMEDOUT)])
+async def test_the_wait_for_a_restart_is_limited(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch, answer: ClusterError, result: int
+) -> None:
+    """The announcement arrives while the change is in progress."""
+    monkeypatch.setattr(daemon_client, "RESTART_TIMEOUT", 0.05)
+    await daemon.start()
+    outcome = asyncio.ensure_future(daemon.outcome(answer))
+    await wait_until_async(lambda: daemon.ids)
+    daemon.session._on_event({"restarting": {}})
+    assert await asyncio.wait_for(outcome, 5) == Failure(result)
+    assert not daemon.mount.system._core.restarting

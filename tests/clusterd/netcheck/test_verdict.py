@@ -40,15 +40,12 @@ def test_the_worst_link_decides(losses: tuple[float, ...], fit: str):
     [
         (0.0049, 32, "good"),
         (0.0051, 32, "usable"),
-        (0.0100, 32, "usable"),
-        (0.0101, 32, "bad"),  # more than 10 ms with more than three nodes is unlikely to work
-        (0.0101, 4, "bad"),
-        (0.0101, 3, "usable"),
+        (0.3000, 5, "usable"),  # the cluster adapts its timeouts
         (0.0500, None, "usable"),  # the number of nodes is unknown
     ],
 )
-def test_acceptable_latency_depends_on_the_number_of_nodes(latency: float, nodes: int | None, level: str):
-    """A latency below 5 ms is good. A higher one may be usable in a small cluster."""
+def test_high_latency_is_only_a_warning(latency: float, nodes: int | None, level: str):
+    """A latency below 5 ms is good. A higher one makes writes slower."""
     (found,) = judged(row(latency_s=latency, latency_max_s=latency), nodes=nodes)
     assert found["level"] == level
 

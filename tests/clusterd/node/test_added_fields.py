@@ -7,6 +7,7 @@ Without this rule, a node could not be updated alone: a member that refuses anot
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -31,6 +32,13 @@ from transport.security.keyring import Keyring
 RING = RingId(7, 1, 3)
 KEY = bytes(range(32))
 KEYRING = Keyring(2, KEY)
+
+
+def encode_promises() -> bytes:
+    """Return the file with all fields of this version. A later version must write the optional ones too."""
+    promises = PreparedChanges(4, [PreparedChange(bytes(16), 2, 7, (1, 2), b"totem {}")])
+    promises.timeouts = replace(promises.timeouts, token=2.0)
+    return promises.encode()
 
 
 def restore_keyring(data: bytes) -> bytes:
@@ -60,7 +68,7 @@ def restore_keyring(data: bytes) -> bytes:
         ),
         pytest.param(
             lambda data: prepared.decode(data).encode(),
-            PreparedChanges(4, [PreparedChange(bytes(16), 2, 7, (1, 2), b"totem {}")]).encode(),
+            encode_promises(),
             id="file promises",
         ),
         pytest.param(

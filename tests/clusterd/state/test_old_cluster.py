@@ -11,7 +11,7 @@ from cfs.io.discarded import FOLDER, list_discarded
 from cfs.log.disk_requests import AppendLog, ReplaceStore
 from cfs.log.records import START, Lineage
 from cfs.tree.entries import StateImage
-from clusterd.admin.guests import find_guests
+from clusterd.admin.belongings import Belongings, read_belongings
 from clusterd.config.schema import ClusterConfig
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
@@ -79,7 +79,7 @@ def test_a_tree_that_is_only_in_the_log_is_described(tmp_path: Path):
 def test_guests_are_found_while_no_daemon_runs(tmp_path: Path):
     """A joining host distinguishes its guests from those of its former cluster, even if its daemon is stopped."""
     place = NodePaths(tmp_path / "corosync.conf", tmp_path / "var", str(tmp_path / "socket"))
-    assert old_cluster.find_guests(place) == {}
+    assert read_belongings(place, {"hp4"}) == Belongings()
     disk = RealDisk(place.state / "store")
     disk.open()
     disk.execute(ReplaceStore(1, StateImage(), START, Lineage()))
@@ -88,7 +88,8 @@ def test_guests_are_found_while_no_daemon_runs(tmp_path: Path):
     made = records([*folders, put("nodes/hp4/lxc/101.conf"), put("nodes/hp1/qemu-server/102.conf"), put("storage.cfg")])
     disk.execute(AppendLog(2, tuple(made), len(made), True))
     disk.close()
-    assert find_guests(place, {"hp4", "web"}) == ((101,), ("102 of hp1",))
+    own = read_belongings(place, {"hp4", "web"})
+    assert (list(own.guests), own.others) == ([101], ("102 of hp1",))
 
 
 def test_a_store_on_another_disk_is_refused(tmp_path: Path):

@@ -109,3 +109,11 @@ def test_the_dialog_has_the_settings_of_the_present_arbiter(node: ServedNode, mo
     monkeypatch.setattr(node.backend, "status", lambda: {**status(), "qdevice": {**DEVICE, "algorithm": "lms"}})
     text = Browser(node.path).get("/change/arbiter").text
     assert "clusterctl arbiter setup 192.0.2.9 --algorithm lms<" in text
+
+
+@pytest.mark.parametrize("page", ["/", "/nodes", "/nodes/n3"])
+def test_a_sleeping_node_is_not_shown_as_a_failure(node: ServedNode, monkeypatch: pytest.MonkeyPatch, page: str):
+    status = node.backend.status()
+    status["nodes"][2] |= {"online": False, "votes": 0, "mode": "sleeping"}
+    monkeypatch.setattr(node.backend, "status", lambda: status)
+    assert 'class="state asleep">sleeping<' in Browser(node.path).get(page).text

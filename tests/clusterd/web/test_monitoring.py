@@ -80,6 +80,13 @@ def one_node_is_off(cluster: Cluster) -> None:
         view.set_members([1, 2])
 
 
+def one_node_sleeps(cluster: Cluster) -> None:
+    one_node_is_off(cluster)
+    for view in cluster.values():
+        view.status["nodes"][2] |= {"mode": "sleeping", "votes": 0}
+        view.status["quorum"]["votes"]["expected"] = 2
+
+
 def a_web_service_is_off(cluster: Cluster) -> None:
     cluster[3].answers = False
 
@@ -142,6 +149,7 @@ def the_clocks_differ(cluster: Cluster) -> None:
     [
         (lambda cluster: None, set()),
         (one_node_is_off, {"ClusterdNodeOffline", "ClusterdNoSpareVote"}),
+        (one_node_sleeps, set()),
         (a_web_service_is_off, {"ClusterdNoMetrics"}),
         (all_nodes_are_off, {"ClusterdNoMetrics"}),
         (one_node_is_cut_off, {"ClusterdNodeCutOff", "ClusterdNoSpareVote"}),

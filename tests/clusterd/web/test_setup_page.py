@@ -160,7 +160,7 @@ def test_a_failed_check_keeps_the_form(site: SetupSite):
 
 def test_the_code_reaches_the_command_only_on_its_standard_input(site: SetupSite):
     form = {"invitation": "fails", "password": "copper-kettle-41", "code": "081 804"}
-    assert "081" not in site.browser.post("/join", data=form).text
+    assert "081 804" not in site.browser.post("/join", data=form).text
     (request,) = site.root.requests
     assert (request.secret, request.code, request.dry_run) == ("copper-kettle-41", "081804", True)
 

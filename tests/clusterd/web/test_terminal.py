@@ -20,6 +20,7 @@ from clusterd.auth.certificates import create_authority, create_node_certificate
 from clusterd.auth.credentials import WebUser
 from clusterd.client import Client
 from clusterd.host.tls import load_certificate
+from clusterd.web.app import POLICY
 from clusterd.web.terminal import relay as terminal
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import ORIGIN, Browser, FakeUsers
@@ -174,7 +175,25 @@ def test_the_nodes_page_leads_to_a_terminal(node: ServedNode):
     node.backend.terminal = True
     assert f'href="{HERE}"' in Browser(node.path).get("/nodes/n1").text
     assert "erminal" not in Browser(node.path, "anna").get("/nodes/n1").text
-    assert "screen.js" not in Browser(node.path).get(HERE).text and "terminal.js" in Browser(node.path).get(HERE).text
+
+
+def test_a_terminal_names_the_command_that_fetches_its_library(
+    node: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr("clusterd.web.assets.FOLDER", tmp_path / "assets")
+    page = Browser(node.path).get(HERE).text
+    assert "make assets" in page and "terminal.js" not in page
+    (tmp_path / "assets/1a2b").mkdir(parents=True)
+    page = Browser(node.path).get(HERE).text
+    assert "make assets" not in page and "terminal.js" in page and '"/static/assets/1a2b"' in page
+
+
+def test_only_the_page_of_a_terminal_may_have_inline_styles(node: ServedNode):
+    def rules(path: str) -> set[str]:
+        return set(Browser(node.path).get(path).headers["content-security-policy"].split("; "))
+
+    assert rules("/nodes/n1") == set(POLICY.split("; "))
+    assert rules(HERE) - rules("/nodes/n1") == {"style-src 'unsafe-inline' 'self'", "img-src data: 'self'"}
 
 
 @pytest.mark.parametrize("left", [None, WebUser("admin", "viewer")], ids=["revoked", "demoted"])
@@ -186,7 +205,7 @@ def test_a_silent_terminal_ends_with_its_users_rights(
     with Browser(node.path).websocket_connect(SERVER + HERE, headers={"origin": ORIGIN}) as browser:
         assert browser.receive_bytes() == b"login: "
         monkeypatch.setattr(FakeUsers, "identify", lambda *_: left)
-        assert b"Log in again" in browser.receive_bytes()
+        assert b"log in again" in browser.receive_bytes()
         with pytest.raises(WebSocketDisconnect):
             browser.receive_bytes()
 

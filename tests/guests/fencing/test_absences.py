@@ -8,9 +8,13 @@ import pytest
 
 from clusterd.client import NoQuorum
 from guests.cluster.majority import require_majority
-from guests.fencing.timing import MARGIN, Absences, Action, Isolation, find_quorum_obstacles
+from guests.config.protection import Protection
+from guests.core.majority import find_quorum_obstacles
+from guests.core.planned_work import PlannedWork
+from guests.core.timing import MARGIN, Absences, Action, Isolation
 
 ALL, OTHERS = [1, 2, 3], [2, 3]
+GUEST = 100, Protection(10, 1), PlannedWork()
 
 
 @pytest.mark.parametrize(
@@ -29,16 +33,16 @@ def test_an_absence_counts_only_while_this_node_has_a_majority_without_the_other
     absences, ring = Absences(), None
     for now, members, majority in verdicts:
         absences.on_verdict(now, ring := str(now), members, majority)
-    assert absences.remaining(1, 10, 20, ring) == since + 10 + MARGIN - 20
+    assert absences.remaining(*GUEST, 20, ring) == since + 10 + MARGIN - 20
 
 
 def test_the_count_starts_again_after_verdicts_were_missed() -> None:
     absences = Absences()
     absences.on_verdict(0, "ring", OTHERS, True)
     absences.reset()
-    assert absences.remaining(1, 10, 100, "ring") == math.inf
+    assert absences.remaining(*GUEST, 100, "ring") == math.inf
     absences.on_verdict(100, "ring", OTHERS, True)
-    assert absences.remaining(1, 10, 100, "ring") == 10 + MARGIN
+    assert absences.remaining(*GUEST, 100, "ring") == 10 + MARGIN
 
 
 def test_no_guest_runs_before_the_first_answer() -> None:

@@ -102,6 +102,30 @@ def test_the_guard_notices_that_more_votes_are_configured(rack: Rack, new_ring: 
     assert rack.n1.condition() == "frozen"
 
 
+def test_the_guard_notices_at_once_that_a_node_has_given_up_its_vote(rack: Rack) -> None:
+    """The ring stays the same until that node powers off."""
+    rack.start_protected()
+    daemon = rack.n1.daemon
+    status, verdict = daemon.read_status(), daemon.read_quorum() | {"votes": {"total": 1}}
+    daemon.read_status, daemon.read_quorum = lambda: status | {"nodes": status["nodes"][:1]}, lambda: verdict
+    rack.wait(0.5)
+    assert rack.n1.condition() == "running"
+
+
+def test_a_guard_is_not_replaced_without_a_majority(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new one would count the patience from its own start."""
+    rack.start_protected()
+    old = rack.n1.host.running(100).process
+    rack.cut(rack.n1)
+    notifier = SimpleNamespace(become_main=raising(AssertionError("it was replaced")))
+    monkeypatch.setattr(guard, "Client", lambda *_, **__: rack.n1.blocking_client())
+    monkeypatch.setattr(guard, "Notifier", lambda: notifier)
+    monkeypatch.setattr(guard, "read_stat", lambda _: old)
+    monkeypatch.setattr("time.sleep", lambda seconds: setattr(rack.clock, "now", rack.clock.now + seconds))
+    with pytest.raises(SystemExit, match="not replaced"):
+        guard.run_guard("socket", SimpleNamespace(in_lab=True), rack.log, replaces=old.pid)
+
+
 def test_the_guard_does_not_ask_for_the_whole_status_each_time(rack: Rack) -> None:
     """A busy daemon might not answer in time, which would pause the guests."""
     rack.start_protected()

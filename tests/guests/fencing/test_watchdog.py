@@ -7,8 +7,8 @@ from subprocess import CompletedProcess
 
 import pytest
 
+from guests.core.timing import MAX_WATCHDOG
 from guests.fencing import watchdog
-from guests.fencing.timing import MAX_WATCHDOG
 
 GOOD = ("active", MAX_WATCHDOG)
 

@@ -62,7 +62,8 @@ class FakeDaemon:
         self._cluster, self.id, self.name = cluster, number, f"n{number}"
         self.members, self.ring, self.expected = {1, 2, 3}, "0", 3
         self.flags: list[str] = []
-        self.standalone = False
+        self.standalone = self.has_ended_writes = self.joining = False
+        self.pid = 1
         self.own_tree: dict[str, File] | None = None
         self.hooks = Hooks()
         self.streams: dict[str, asyncio.Queue[Any]] = {}
@@ -90,7 +91,10 @@ class FakeDaemon:
 
     def read_status(self) -> Any:
         self.hooks.fire("status")
-        node, cluster = {"id": self.id, "name": self.name}, {"standalone": self.standalone}
+        node, cluster = (
+            {"id": self.id, "name": self.name, "pid": self.pid},
+            {"standalone": self.standalone, "joining": self.joining},
+        )
         return {"node": node, "cluster": cluster, "quorum": self.read_quorum(), "nodes": self._list_nodes()}
 
     def _list_nodes(self) -> Any:
@@ -103,7 +107,7 @@ class FakeDaemon:
     async def _catch_up(self, step: str) -> None:
         await asyncio.sleep(0.001)
         self.hooks.fire(step)
-        if not self.read_quorum()["quorate"]:
+        if self.has_ended_writes or not self.read_quorum()["quorate"]:
             raise NoQuorum("this node is not quorate")
         if len(self.members) > 1:
             self.own_tree = None
@@ -156,11 +160,22 @@ class FakeDaemon:
             peer.push("nodes", None)
         self.hooks.fire("committed")
 
+    async def mkdir(self, path: str, parents: bool) -> None: ...
+
+    async def put(self, path: str, data: bytes) -> None:
+        await self.transaction([{"op": "put", "path": path, "data": data}])
+
+    async def remove(self, path: str) -> None:
+        await self.transaction([{"op": "rm", "path": path}])
+
     def watch(self, path: str, reconnect: bool) -> AsyncIterator[Any]:
         return self._follow(path, lambda: None)
 
     def watch_quorum(self) -> AsyncIterator[Any]:
         return self._follow("verdicts", lambda: self.push("verdicts", self.read_quorum()))
+
+    def watch_shutdown(self) -> AsyncIterator[Any]:
+        return self._follow("shutdown", lambda: None)
 
     def join_group(self, _: str) -> AsyncIterator[Any]:
         return self._follow("group", self._cluster.announce_group)

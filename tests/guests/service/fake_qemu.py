@@ -18,17 +18,20 @@ class FakeQemu:
 
     state:  the letter of its process: S, T while a signal has stopped it, or "" after its end.
     status: its run state.
-    end:    `quit` or `killed` after its end.
+    end:    `quit`, `killed` or `powered off` after its end.
     hangs:  it does not end, as if it waited for its storage.
     stalls: the command that it never answers, as if its guest had taken it over.
     hooks:  for the commands of its monitor.
     others: all QEMUs that were started for the same guest.
+
+    shutdown_takes: seconds from the power button until the guest is off; None if it ignores the button.
     """
 
     def __init__(self, disks: list[Path], incoming: bool, hooks: Hooks, others: list[FakeQemu]) -> None:
         self.state, self.status, self.end = "S", "inmigrate" if incoming else "prelaunch", ""
         self.migration, self.stalls = "none", ""
         self.hangs = self.has_run = self.was_second = False
+        self.shutdown_takes: float | None = None
         self.jobs: list[dict[str, Any]] = []
         self.exit_handle = os.eventfd(0)
         self.on_event: Callable[[str], None] = lambda _: None
@@ -67,10 +70,14 @@ class FakeQemu:
                 return list(self.jobs)
             case "query-named-block-nodes":
                 return [{"node-name": "scsi0", "image": {"virtual-size": 512}}]
+            case "query-blockstats":
+                return [{"node-name": "scsi0", "stats": {"rd_bytes": 512, "wr_bytes": 512}}]
             case "qom-get":
                 return "pc-machine"
             case "quit":
                 self._exit("quit")
+            case "system_powerdown" if self.shutdown_takes is not None:
+                asyncio.get_running_loop().call_later(self.shutdown_takes, self._power_off)
             case "cont":
                 self._run()
             case "migrate":
@@ -89,6 +96,10 @@ class FakeQemu:
             case "job-dismiss" | "job-cancel":
                 self.jobs = []
         return []
+
+    def _power_off(self) -> None:
+        self.on_event("SHUTDOWN")
+        self._exit("powered off")
 
     def _run(self) -> None:
         self.was_second |= any(one is not self and one.state and one.status == "running" for one in self._others)

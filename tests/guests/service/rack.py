@@ -24,11 +24,11 @@ from typing import Any
 import pytest
 
 from clusterd.paths import REPLICATION_JOBS
-from guests.cluster.majority import has_majority
 from guests.cluster.tree import File
 from guests.config import jobs
 from guests.config.guest_file import guest_path
 from guests.config.protection import Protection, parse_protection, protection_path
+from guests.core.majority import has_majority
 from guests.fencing.guard import Guard
 from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.starter import Launch
@@ -89,13 +89,14 @@ class Node:
 
     watchdog: the reason why its watchdog is of no use, or "".
     memory:   MiB that are available.
-    hooks:    for the commands of its QEMUs, and for the steps `launch` and `start guard`.
+    hooks:    for the commands of its QEMUs, and for the steps `launch`, `start guard` and `replace guard`.
+    jobs:     what `systemctl list-jobs` prints.
     warnings: those that operations have sent to `user`.
     """
 
     def __init__(self, rack: Rack, daemon: FakeDaemon, folder: Path) -> None:
         self._rack, self.daemon, self.name, self.paths = rack, daemon, daemon.name, _HostPaths(folder)
-        self.watchdog, self.is_virtual, self.memory = "", False, 1024
+        self.watchdog, self.is_virtual, self.memory, self.jobs = "", False, 1024, ""
         self.hooks = Hooks()
         self.warnings: list[str] = []
         self.user = Caller(SimpleNamespace(send=self._receive, lost=False, cancelled=False))
@@ -174,6 +175,13 @@ class Node:
         self.write(f"{LOCAL}.copy", content)
         write_record(self.paths.record(100, "copy"), Copy("first", 500, UUID, {LOCAL: 512})._replace(**changes))
         self.restart_service()
+
+    def systemctl(self, command: str, *_: str) -> str:
+        if command == "start":
+            self.start_guard()
+        elif command == "reload":
+            self.hooks.fire("replace guard")
+        return {"show": "active" if self.guard else "inactive", "list-jobs": self.jobs}.get(command, "")
 
     def start_guard(self) -> None:
         self.hooks.fire("start guard")
@@ -319,8 +327,9 @@ class Rack:
             "guests.qemu.volumes.run_program": lambda *_: "",  # qemu-img leaves a new image empty
             "guests.fencing.watchdog.find_obstacle": lambda: _node.get().watchdog,
             "guests.fencing.watchdog.is_virtual": lambda: _node.get().is_virtual,
-            "guests.service.guarding.run_program": lambda *_: _node.get().start_guard(),
-            "guests.service.takeover.available_memory": lambda: _node.get().memory,
+            "guests.service.guarding.run_program": lambda *words: _node.get().systemctl(*words[1:]),
+            "guests.service.relaxing.run_program": lambda *words: _node.get().systemctl(*words[1:]),
+            "guests.service.host.available_memory": lambda: _node.get().memory,
             "guests.service.channels.listen": unconnected,
             "guests.service.channels._bind": unconnected,
             "guests.service.channels.connect": ignore,

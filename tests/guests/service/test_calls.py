@@ -7,10 +7,11 @@ from typing import Any
 
 import pytest
 
-from clusterd.client import OutcomeUnknown
+from clusterd.client import Failed, OutcomeUnknown
 from guests.admin import session
 from guests.cluster import tree
 from guests.cluster.calls import ContactLost
+from guests.qemu.monitor import QemuGone
 from guests.service import operations
 from tests.guests.service.rack import Rack
 
@@ -58,3 +59,30 @@ def test_a_command_leaves_an_operation_that_reports_nothing(rack: Rack, stops: l
         rack.n1.run(command())
     rack.wait(1)
     assert [call.cancelled for call in rack.n2.host.exchange._calls.values()] == [False]
+
+
+@pytest.mark.parametrize("is_host", [False, True])
+def test_an_operation_that_planned_work_interrupts_says_so(
+    rack: Rack, monkeypatch: pytest.MonkeyPatch, is_host: bool
+) -> None:
+    """A host that shuts down ends the QEMUs of a copy first, which looks like a broken storage."""
+
+    async def fail(*_: object) -> None:
+        raise Failed("Input/output error")
+
+    monkeypatch.setattr(operations, "_run", fail)
+    rack.n2.jobs, rack.n2.host.is_stopping = "7 clusterd-guests.service stop waiting" * is_host, not is_host
+    with pytest.raises(Failed, match="^n2 is shutting down: " if is_host else "^n2: ") as caught:
+        rack.n1.run(ask(rack))
+    assert "run the command again" in caught.value.hint
+
+
+def test_a_clone_that_fails_names_the_log_of_its_original(rack: Rack) -> None:
+    async def clone() -> None:
+        async with rack.n1.host.occupy(100, "original"), rack.n1.host.occupy(200, "clone"):
+            raise QemuGone("QEMU has ended")
+
+    rack.n1.paths.log(100).touch()
+    with pytest.raises(QemuGone) as caught:
+        rack.n1.run(clone())
+    assert caught.value.hint.endswith("100.log on n1")

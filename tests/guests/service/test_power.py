@@ -72,7 +72,7 @@ def test_destroying_removes_only_the_guests_own_disks_jobs_and_mark(rack: Rack) 
     assert (rack.n1.disks(), rack.n1.path("local:101/vm-101-disk-0.raw").exists()) == ({}, True)
 
 
-@pytest.mark.parametrize("obstacle", ["running", "protection: 1", "template: 1", "lock: backup", "changed", "moving"])
+@pytest.mark.parametrize("obstacle", ["running", "protection: 1", "lock: backup", "changed", "moving"])
 def test_a_guest_that_must_not_be_destroyed_keeps_its_disk(rack: Rack, obstacle: str) -> None:
     rack.add_guest(obstacle if ":" in obstacle else "", storage="local")
     if obstacle == "running":

@@ -13,7 +13,7 @@ import pytest
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuorum, OutcomeUnknown
 from clusterd.host.systemd import Notifier
 from guests.config.protection import MAX_PATIENCE, Protection
-from guests.fencing.timing import MARGIN
+from guests.core.timing import MARGIN
 from guests.qemu.paths import HostPaths
 from guests.service import guarding, power
 from guests.service.protecting import protect, unprotect

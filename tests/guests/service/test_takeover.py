@@ -8,7 +8,7 @@ import pytest
 
 from clusterd.client import Conflict, Failed, NoQuorum, OutcomeUnknown
 from guests.config.protection import Protection
-from guests.fencing.timing import MARGIN
+from guests.core.timing import MARGIN
 from guests.service import power, recovery
 from guests.service.takeover import restart_here, take
 from tests.guests.service.rack import LOCAL, SHARED, UUID, Node, Rack, raising

@@ -24,6 +24,7 @@ STEPS = (
     ("clusterd.state.node_paths", "NodePaths", "write"),
     ("clusterd.admin.processes.service", None, "stop"),
     ("clusterd.admin.processes.service", None, "start"),
+    ("clusterd.admin.belongings", None, "write_guests"),
     ("clusterd.jobs.config_edit", None, "change_config"),
     ("clusterd.jobs.renewal", None, "make_node_directories"),
     ("clusterd.admin.backup.new_host", None, "write_store"),

@@ -32,15 +32,16 @@ CTL = "/usr/local/bin/clusterctl"
 
 @pytest.fixture(scope="module")
 def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Install the program once and return its directory. pip needs the network, which the hosts do not have.
+    """Install the program once and return its directory. pip needs the network, which the hosts do not have."""
+    return stage_program(ROOT, tmp_path_factory.mktemp("package"))
 
-    Without a compiler, because compiling takes minutes.
-    """
-    place = tmp_path_factory.mktemp("package")
+
+def stage_program(sources: Path, place: Path) -> Path:
+    """Install these sources below `place`, and return it. Nothing is compiled, because that takes minutes."""
     command = ["make", "install", f"DESTDIR={place}"]
     environment = {key: value for key, value in os.environ.items() if key not in ("PYTHON", "PYTHONPATH")}
     environment["CC"] = "none"
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=sources, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "no C compiler found" in done.stderr and "(interpreted)" in done.stdout
     for parent in [*place.parents][:3]:
@@ -457,3 +458,19 @@ def test_root_follows_no_links_of_the_daemons_user(package: Path, tmp_path: Path
                 assert swapper.poll() is None
             finally:
                 two.run("touch", "/run/end")
+
+
+def test_shutdown_powers_off_hosts_with_systemd(package: Path, tmp_path: Path) -> None:
+    """Another user cannot do so through the socket. Each systemd runs in its own namespaces, and only exits."""
+    with hosts(tmp_path, ["hp1", "hp2"]) as (first, second):
+        for host in (first, second):
+            provide_program(host, package)
+        with boot_systemd(first) as one, boot_systemd(second) as two:
+            run_parallel(*(lambda host=host: host.run(f"{PROGRAM}/bin/clusterctl", "install") for host in (one, two)))
+            one.run(CTL, "create", "prod")
+            join_cluster(two, one)
+            request = f"{PROGRAM}/bin/python", "-c", "from clusterd.host import power; power.power_off()"
+            refused = two.run("setpriv", "--reuid", "clusterd-web", "--clear-groups", *request, check=False)
+            assert "PermissionError" in refused.stderr
+            one.run(CTL, "shutdown", check=False)  # the host may end the command
+            wait_until(lambda: not any(Path(f"/proc/{host.pid}").exists() for host in (one, two)), "both to power off")

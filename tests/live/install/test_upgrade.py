@@ -159,7 +159,7 @@ def test_two_nodes_and_their_arbiter_are_upgraded_in_any_order(
             cluster.start(machine)
             cluster.wait_complete()
             wait_until(lambda: all(cluster.status(node)["qdevice"]["casting"] for node in (1, 2)), "the votes")
-        promised = {"nodes": [1, 2], "arbiter": True}
+        promised = {"nodes": [1, 2], "arbiter": True, "sites": []}
         wait_until(lambda: all(cluster.status(node)["may_fail"] == promised for node in (1, 2)), "the promise")
         cluster.kill(1)
         cluster.wait_ring(2)
@@ -191,6 +191,21 @@ def test_a_ring_of_both_versions_is_fully_functional(
     for node in (1, 2, 3):
         with cluster.client(node) as client:
             assert [client.cat(f"from-{other}")["data"] for other in (1, 2, 3)] == [b"1", b"2", b"3"]
+
+
+def test_sites_count_once_no_member_is_older(former: OtherVersion, lab: Callable[..., Cluster]) -> None:
+    """The previous version accepts the key, and forms a ring by id as its lowest member or as another one."""
+    cluster = lab(4, "totem.token=3000", sites="ABAB")
+    for older in (1, 3):
+        assert cluster.status(2)["ring"]["route"] == [1, 3, 2, 4]
+        cluster.stop(older)
+        former.start(cluster, older)
+        cluster.wait_complete()
+        assert cluster.ctl(older, "node", "set", "n2", "--site", f"not-{older}")[0] == 0
+        assert cluster.ctl(4, "node", "set", "n2", "--site", "B")[0] == 0
+        assert cluster.status(2)["ring"]["route"] == [1, 2, 3, 4]
+        upgrade(former, cluster, older)
+        cluster.wait_complete()
 
 
 def test_new_features_do_not_disturb_an_older_member(former: OtherVersion, cluster: Cluster) -> None:

@@ -18,6 +18,7 @@ from tests.harness.waiting import wait_until
 from tests.live.joining.test_manual import KNOWN, NEW, member_names, run_interactively
 
 pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
+BOTH = "dir: shared\n\ndir: own\n\tnodes two\n"
 
 
 @pytest.fixture(scope="module")
@@ -31,15 +32,15 @@ def two(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[NamespaceHost
         )
         one.run_line("echo 'dir: shared' > /etc/pve/storage.cfg")
         two.run_line("echo 'dir: own' > /etc/pve/storage.cfg; echo 'name: guest' > /etc/pve/qemu-server/100.conf")
-        two.run_line("clusterctl leave --yes --force")
+        two.run_line("clusterctl leave --yes")
         yield made
 
 
-def test_r055_a_host_with_guests_does_not_join(two: list[NamespaceHost]) -> None:
-    """A host with guests cannot join, because the cluster may already use their numbers."""
+def test_r055_a_host_does_not_join_with_a_number_that_is_in_use(two: list[NamespaceHost]) -> None:
     one, two_ = two
+    one.run_line("echo 'name: other' > /etc/pve/qemu-server/100.conf")
     code, screen = two_.run_interactively(f"pvecm add {one.address()}", KNOWN)
-    assert (code, "two has guests (100)" in screen) == (1, True), screen
+    assert (code, "guest 100 of two has the same number" in screen) == (1, True), screen
     assert two_.run_line("cat /etc/pve/storage.cfg /etc/pve/qemu-server/100.conf").stdout == "dir: own\nname: guest\n"
     assert member_names(one) == ["one"]
 
@@ -47,11 +48,12 @@ def test_r055_a_host_with_guests_does_not_join(two: list[NamespaceHost]) -> None
 def test_r054_a_joining_host_gets_the_clusters_tree_and_keeps_its_own(two: list[NamespaceHost]) -> None:
     """A joining host gets the tree of the cluster, and its former tree is quarantined on its disk."""
     one, two_ = two
-    two_.run_line("rm /etc/pve/qemu-server/100.conf")
+    two_.run_line("mv /etc/pve/qemu-server/100.conf /etc/pve/qemu-server/101.conf")
     two_.run_line(f"echo '{one.address()} one.example' >> /etc/hosts")
     run_interactively(two_, "pvecm add one.example --link0 two", KNOWN)
     assert "is already a member of cluster first" in two_.run_line("clusterctl join one.example").stdout
-    assert two_.run_line("cat /etc/pve/storage.cfg").stdout == "dir: shared\n"
+    assert two_.run_line("cat /etc/pve/storage.cfg /etc/pve/qemu-server/101.conf").stdout == f"{BOTH}name: guest\n"
+    two_.run_line("rm /etc/pve/qemu-server/101.conf")
     text = two_.run_line("cat /etc/pve/corosync.conf").stdout
     assert re.findall(r"ring0_addr: (\S+)", text) == [one.address(), two_.address()]  # requirement 155
     kept = json.loads(two_.run_line("clusterctl fs discarded --json").stdout)["discarded"]
@@ -66,7 +68,7 @@ def test_r007_a_node_leaves(two: list[NamespaceHost]) -> None:
     wait_until(lambda: member_names(one) == ["one"])
     assert re.search(r"Expected votes: +1\n", one.run_line("pvecm status").stdout)
     two_.run_line("echo 'dir: mine' > /etc/pve/storage.cfg")
-    assert one.run_line("cat /etc/pve/storage.cfg").stdout == "dir: shared\n"
+    assert one.run_line("cat /etc/pve/storage.cfg").stdout == BOTH
     assert two_.run_line("pvecm status", check=False).stderr.startswith("Error: Corosync config")
 
 

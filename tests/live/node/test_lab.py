@@ -17,6 +17,7 @@ import pytest
 
 from clusterd.lab import layout
 from tests.harness.processes import ROOT
+from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(240)]
 
@@ -67,7 +68,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCommand]:
 def test_up_returns_when_the_cluster_is_complete(lab: LabCommand):
     """`lab up` returns when all nodes are synced members of a quorate ring, and `lab status` describes them."""
     found = lab.run_json("lab", "status")
-    assert set(found) == {"lab", "dir", "base", "links", "nodes", "arbiter", "cuts"}
+    assert set(found) == {"lab", "dir", "base", "links", "nodes", "arbiter", "cuts", "delays"}
     assert (found["lab"], found["links"], found["cuts"]) == (lab.name, 2, [])
     for ident, row in enumerate(found["nodes"], 1):
         assert (row["id"], row["name"], row["state"], row["exit"]) == (ident, f"n{ident}", "running", None)
@@ -137,6 +138,19 @@ def test_a_cut_works_at_once_and_survives_a_restart(lab: LabCommand):
     assert lab.run_on_node(3, "wait-quorum", "--timeout", 20)["members"] == [1, 2, 3]
 
 
+def test_a_delay_is_the_round_trip_and_survives_a_restart(lab: LabCommand):
+    def latencies() -> dict[int, float]:
+        rows = lab.run_on_node(3, "link", "list")["links"]
+        return {row["peer"]: row["latency_s"] or 0.0 for row in rows if row["link"] == 1}
+
+    assert lab.run_json("lab", "delay", 3, 1, 80)["delays"] == [{"nodes": [1, 3], "round_trip_s": 0.08}]
+    lab.run_json("lab", "kill", 3)
+    lab.run_json("lab", "start", 3)
+    wait_until(lambda: (seen := latencies())[2] < 0.04 and 0.08 <= seen[1] < 0.12, "80 ms to node 1 only")
+    assert lab.run_json("lab", "delay", "all", "all", 0)["delays"] == []
+    wait_until(lambda: latencies()[1] < 0.04, "the end of the delay")
+
+
 def test_traffic_moves_to_the_other_link(lab: LabCommand):
     """When one link is cut, the traffic uses the other, and `links` shows the reason."""
     lab.run_json("lab", "cut", 1, 2, "--link", 0)
@@ -167,6 +181,8 @@ def test_stop_is_a_clean_leave(lab: LabCommand):
         (("lab", "cut", 1, 2, "--link", 2), 7),
         (("lab", "heal", 1, 9), 7),
         (("--node", "n7", "status"), 7),
+        (("--node", 1, "node", "restart"), 2),
+        (("--node", 1, "stop"), 2),
         (("lab", "up", 2, "--votes", "1"), 2),
         (("lab", "up", "--set", "nonsense"), 2),
     ],

@@ -205,6 +205,8 @@ def test_a_node_is_added_and_another_removed(lab: Lab) -> None:
         wait_until(lambda: cluster.status(2)["quorum"]["votes"]["expected"] == 3, "three expected")
         # Node 4 stores the version that node 2 has requested in its own file, which is edited next.
         wait_until(lambda: cluster.config(4).read_text() == cluster.config(2).read_text(), "the file on disk")
+        # The removed node has the cluster key, and no other change is accepted while node 2 replaces it.
+        wait_until(lambda: "cluster key generation 2 in use" in cluster.log(4), "the new key")
         text = cluster.config(4).read_text()
         without = re.sub(r"    node \{\n(?:(?!    \}).*\n)*?        nodeid: 3\n(?:(?!    \}).*\n)*    \}\n", "", text)
         cluster.config(4).write_text(edit(without))

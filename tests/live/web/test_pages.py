@@ -153,6 +153,18 @@ def test_a_logout_ends_the_other_tabs_but_keeps_what_was_typed(pages: Pages) -> 
     expect(dialog.locator("#live")).to_contain_text("Your session has ended")
 
 
+def test_a_page_does_not_refresh_itself_while_its_form_ends_the_session(pages: Pages) -> None:
+    """The refresh would be refused, and the reload that follows would cancel the form's request."""
+    leaving, staying = pages.open("/files"), pages.open("/files")
+    leaving.evaluate("addEventListener('submit', (event) => event.preventDefault())")  # as if the answer were slow
+    leaving.get_by_role("button", name="Log out").click()
+    for name in ("while-leaving", "after-leaving"):  # by the second, the first has reached all tabs
+        with pages.cluster.client(2) as client:
+            client.put(name, b"")
+        expect(staying.get_by_role("link", name=name)).to_be_visible()
+    assert leaving.get_by_role("link", name="after-leaving").count() == 0
+
+
 def test_a_double_click_makes_a_change_once(pages: Pages) -> None:
     page = pages.open("/change/make-directory")
     page.get_by_label("Path").fill("clicked")

@@ -9,10 +9,12 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, WebSocketRoute, expect
 
-from tests.harness.pages import Pages, accessibility_faults
+from clusterd.web.terminal.messages import MAX_LINE
+from clusterd.web.terminal.session import MAX_KEYS
+from tests.harness.pages import Pages, accessibility_faults, needs_assets, paste
 from tests.harness.waiting import wait_until
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, needs_assets]
 
 
 class FakeProgram:
@@ -21,14 +23,19 @@ class FakeProgram:
     def __init__(self, pages: Pages) -> None:
         self.page: Page = pages.open("/nodes/n2", color_scheme="dark")
         self.received: list[dict[str, Any]] = []
+        self.longest = 0
         self.page.route_web_socket("**/nodes/n2/terminal", self._connect)
         self.page.goto(pages.address("/nodes/n2/terminal"))
-        self.screen = self.page.locator("#terminal .screen")
+        self.screen = self.page.locator("#terminal .xterm-rows")
         expect(self.page.get_by_role("status").first).to_have_text("Connected")
 
     def _connect(self, route: WebSocketRoute) -> None:
         self._route = route
-        route.on_message(lambda text: self.received.append(json.loads(text)))
+        route.on_message(self._on_message)
+
+    def _on_message(self, text: str) -> None:
+        self.received.append(json.loads(text))
+        self.longest = max(self.longest, len(text.encode()))
 
     def write(self, text: str) -> None:
         self._route.send(text.encode())
@@ -76,10 +83,24 @@ def test_keys_are_sent_as_xterm_sends_them(program: FakeProgram) -> None:
 def test_selected_text_can_be_copied_and_pasted(program: FakeProgram) -> None:
     """The second Ctrl+C is for the program. Programs such as vim can tell pasted text from typed keys."""
     program.write("\x1b[?2004hone two\r\nthree")
-    program.screen.get_by_text("one two").dblclick(position={"x": 5, "y": 5})
+    program.screen.get_by_text("one two").dblclick(position={"x": 5, "y": 5}, force=True)
     for key in ("Control+c", "Control+c", "Control+Shift+v"):
         program.page.keyboard.press(key)
     program.wait(lambda: program.keys() == "\x03\x1b[200~one\x1b[201~")
+
+
+def test_a_long_paste_arrives_whole_in_messages_that_the_node_accepts(program: FakeProgram) -> None:
+    text = "\x01é😀" * 50_000
+    paste(program.page, text)
+    program.wait(lambda: program.keys() == text)
+    assert program.longest < MAX_LINE
+
+
+def test_a_paste_that_the_node_would_cut_off_is_refused(program: FakeProgram) -> None:
+    paste(program.page, "x" * (MAX_KEYS + 1))
+    expect(program.page.get_by_role("status").first).to_contain_text("Nothing was pasted")
+    program.page.keyboard.type("y")
+    program.wait(lambda: program.keys() == "y")
 
 
 def test_the_keyboard_can_leave_the_terminal(program: FakeProgram) -> None:

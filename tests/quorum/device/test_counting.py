@@ -85,12 +85,14 @@ def test_the_heartbeat_is_not_shortened_on_weak_evidence(round_trips: list[float
 
 
 def test_the_arbiter_learns_a_new_token_timeout() -> None:
-    """It must wait that much longer before it votes for others."""
+    """It must wait that much longer before it votes for others. The connection and the vote stay."""
     world = voted()
     world.client.set_options(OPTIONS, HOLD + 5, world.now)
+    assert not world.client.is_hold_known
     world.run(0.1)
-    announced = [(message.heartbeat_ms, message.witness.hold) for message in world.received if message.witness]
-    assert announced == [(1000, SILENT_HEARTBEATS + HOLD + 5)]
+    announced = [(message.kind, message.witness.hold) for message in world.received if message.witness]
+    assert announced == [(MessageKind.SET_OPTION, SILENT_HEARTBEATS + HOLD + 5)]
+    assert world.client.is_hold_known and world.casts
 
 
 def test_the_stores_of_the_previous_ring_are_not_reported() -> None:

@@ -30,10 +30,11 @@ def check(calm: QuietPeriods) -> int:
             continue
         for other in calm.running_throughout(begun - settled, begun + within):
             before, after = calm.ring_at(other, begun), calm.ring_at(other, begun + within)
-            if before is None or after is None or process.node not in before.members:
-                continue
+            if other is process or before is None or after is None or process.node not in before.members:
+                continue  # a process that has left may still stand by
             judged += 1
-            if process.node in after.members:
+            meanwhile = [ring.change for ring in calm.rings(other) if begun < ring.at <= begun + within]
+            if all(process.node in ring.members for ring in (*meanwhile, after)):  # it may be back already
                 what = "left" if process.left else "was killed"
                 text = f"node {process.node} {what} at {begun:.3f} s and is still in ring {after.ring_id} of node "
                 raise Violation(begun + within, "L2", f"{text}{other.node} {within * 1000:.0f} ms later")

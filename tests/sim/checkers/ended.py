@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.sim.history import REFUSED, UNKNOWN, Call, History, Violation
 from transport.ids import NodeId
 
-COMMIT_DEADLINE = 5.0  # seconds after which an operation ends as unknown
+TOKENS, SHORTEST, LONGEST = 3, 5.0, 30.0  # an operation ends as unknown after three token timeouts, within 5 to 30 s
 GRACE = 1.0  # for timers, slow disks and busy processes
 
 
@@ -21,7 +21,8 @@ def check_every_call_ended(history: History) -> None:
 def check_deadline(call: Call, paused: float) -> None:
     """Check that an operation ended within the commit deadline (S3). paused: seconds for which the process was
     stopped."""
-    if call.ended is not None and call.ended - call.sent_at > COMMIT_DEADLINE + GRACE + paused:
+    deadline = min(max(SHORTEST, TOKENS * call.token), LONGEST)
+    if call.ended is not None and call.ended - call.sent_at > deadline + GRACE + paused:
         raise Violation(call.ended, "S3", f"took {call.ended - call.sent_at:.3f} s: {call}")
 
 

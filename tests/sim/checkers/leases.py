@@ -66,6 +66,7 @@ class Leases:
             self._check_support(now, node, answer, installed)
             if self._exclusive:
                 self._check_alone(now, ring, node, answer, quorate)
+                self._check_carried(now, node, answer, installed)
 
     def check_resumed(self, now: float, node: NodeId, slept: float, lease: float, device: bool = False) -> None:
         """Check the first verdict that a process reads after a pause. After a pause longer than the lease, a verdict
@@ -105,6 +106,26 @@ class Leases:
             )
             text += f"{answer.needed} needed, while {left} continued in {[str(installed[other][0]) for other in left]}"
             raise Violation(now, "Q4", text)
+
+    def _check_carried(
+        self,
+        now: float,
+        node: NodeId,
+        answer: ReportedVerdict,
+        installed: dict[NodeId, tuple[RingId, tuple[NodeId, ...]]],
+    ) -> None:
+        """Check that the verdict of a ring that the node has left is supported by nodes, without the quorum device."""
+        ring, members = installed.get(node, (answer.ring, ()))
+        if ring <= answer.ring or not any(self._votes.values()):
+            return
+        votes = 0
+        for other in {*answer.members, *members}:
+            theirs, together = installed.get(other, (answer.ring, ()))
+            if node in together or theirs <= (ring if other in members else answer.ring):
+                votes += answer.votes.get(other, self._votes.get(other, 0))
+        if votes < answer.needed:
+            text = f"node {node} carries its verdict of ring {answer.ring} into ring {ring} of {members}"
+            raise Violation(now, "Q4", f"{text}, but only {votes} of {answer.needed} votes are still with it")
 
     def _check_alone(
         self,

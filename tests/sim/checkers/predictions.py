@@ -7,7 +7,7 @@ that a fact is unknown, or the outcome depended on a node outside the ring, abou
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from clusterd.node.tolerance import ARBITER, Obstacle, Tolerance
 from tests.sim.history import Violation
@@ -25,6 +25,8 @@ class Experiment:
     failed:      the nodes that lost power, or ARBITER.
     went_on:     a surviving member acknowledged a write in time.
     helped:      the survivors were joined by a node from outside their ring, or have lowered their expected votes.
+    sites:       for each member, the site that has failed by its configuration, if the failed nodes are exactly one.
+    unplaced:    some member has no site, so that a site may be denied for that reason alone.
     """
 
     at: float
@@ -32,6 +34,8 @@ class Experiment:
     failed: tuple[NodeId, ...]
     went_on: bool
     helped: bool = False
+    sites: Mapping[NodeId, str] = field(default_factory=dict)
+    unplaced: bool = False
 
 
 def is_promised(tolerance: Tolerance, failed: tuple[NodeId, ...]) -> bool:
@@ -49,10 +53,12 @@ def check(experiment: Experiment) -> None:
     if any(tolerance.obstacle is not Obstacle.NO_WRITES for tolerance in experiment.predictions.values()):
         excuses.add(Obstacle.NO_WRITES)  # a member without a quorum of its own does not know that others have one
     for node, tolerance in experiment.predictions.items():
-        promised = is_promised(tolerance, failed)
+        site = experiment.sites.get(node)
+        promised = site in tolerance.sites or is_promised(tolerance, failed)
         if promised and not experiment.went_on:
             raise Violation(experiment.at, NAME, f"node {node} said that {what} may fail, but the writes stopped")
-        is_excused = experiment.helped or len(failed) > 1 or tolerance.obstacle in excuses
+        is_predicted = len(failed) == 1 or (site is not None and not experiment.unplaced)
+        is_excused = experiment.helped or not is_predicted or tolerance.obstacle in excuses
         if experiment.went_on and not promised and not is_excused:
             text = f"node {node} said that {what} may not fail ({tolerance.obstacle.value}), but the writes went on"
             raise Violation(experiment.at, NAME, text)

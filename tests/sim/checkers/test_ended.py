@@ -30,6 +30,16 @@ def test_an_operation_that_takes_too_long_is_caught() -> None:
     ended.check_deadline(slow, 2.0)
 
 
+@pytest.mark.parametrize("token, deadline", [(0.6, 5.0), (3.0, 9.0), (20.0, 30.0)])
+def test_the_deadline_follows_the_token_timeout(token: float, deadline: float) -> None:
+    slow = call(1, "put", 0.0, deadline, UNKNOWN)
+    slow.token = token
+    ended.check_deadline(slow, 0.0)
+    slow.ended = deadline + 2 * ended.GRACE
+    with pytest.raises(Violation, match="took"):
+        ended.check_deadline(slow, 0.0)
+
+
 def test_a_refused_operation_in_a_log_is_caught() -> None:
     """A refused operation never enters a log."""
     history = history_of(call(1, "put", 0.0, 1.0, REFUSED))

@@ -74,3 +74,14 @@ def test_a_quorate_verdict_after_a_long_pause_is_caught() -> None:
     answers[1] = leases.ReportedVerdict(False, RINGS[0], (1, 2, 3), 3, 2, dict(VOTES))
     judged.check_resumed(5.0, 1, 0.6, 0.48)
     assert judged.woken == 3
+
+
+def test_a_carried_verdict_cannot_rely_on_the_device() -> None:
+    """Node 1 has left the ring of its verdict, so the arbiter may have voted for node 2."""
+    answers = {1: leases.ReportedVerdict(True, RINGS[0], (1, 2), 3, 2)}
+    installed: Rings = {1: (RINGS[1], (1,)), 2: (RINGS[0], (1, 2))}
+    judged = judge(answers, installed)
+    judged.check(1.0)
+    installed[2] = (RINGS[2], (2,))
+    with pytest.raises(Violation, match="node 1 carries"):
+        judged.check(1.0)

@@ -78,6 +78,29 @@ class Verdicts:
             raise Violation(self.now(), "Q3", f"{text}quorate): {theirs} and {numbers}")
 
 
+@dataclass(slots=True)
+class _OldVerdict:
+    """The support for the verdict of the last ring that passed its barrier.
+
+    votes: those of the other members.
+    lacks: how many of them it needs.
+    """
+
+    votes: dict[NodeId, int] = field(default_factory=dict)
+    lacks: int = 0
+    beats: dict[NodeId, float] = field(default_factory=dict)
+    t_excl: float = 0.0
+
+    def answered_until(self) -> float:
+        """Return the end of the lease by the nodes' votes alone."""
+        beats = self.beats
+        good = [at for at in beats.values() if self._votes_since(at) >= self.lacks]
+        return max(good, default=-inf) + SHARE * self.t_excl
+
+    def _votes_since(self, at: float) -> int:
+        return sum(votes for node, votes in self.votes.items() if self.beats.get(node, -inf) >= at)
+
+
 class Follower:
     """Runs the model beside one process, and compares the two."""
 
@@ -94,6 +117,8 @@ class Follower:
         self._syncing = False
         self._was_told = False  # the last verdict before the current barrier
         self._until = -inf  # the end of its lease
+        self._old = _OldVerdict()
+        self._renewable_until = -inf  # answers of the new ring to later messages do not renew it
         self._gone = False  # the node left cleanly
         self._window = self._device = inf  # the times when these timers expire
         self._device_due = False
@@ -113,6 +138,7 @@ class Follower:
             "on_configuration": self._on_configuration,
             "sync_activate": self._sync_activate,
             "limit_exclusion": self._limit_exclusion,
+            "set_exclusion": self._set_exclusion,
             "receive": self._receive,
             "set_device": self._set_device,
             "reconfigure": self._reconfigure,
@@ -124,6 +150,7 @@ class Follower:
             "set_abstaining": self._abstain,
             "prepare_leave": self._leave,
             "on_leave": self._left,
+            "on_promise": self._on_promise,
         }
         for name, mirror in mirrors.items():
             self._replace(service, name, mirror)
@@ -132,7 +159,10 @@ class Follower:
             for peer in peers:
                 if sent_at > self._beats.get(peer, -inf):
                     self._beats[peer] = sent_at
+                if self._syncing:
+                    self._old.beats[peer] = max(sent_at, self._old.beats.get(peer, -inf))
             self._now = now
+            self._renew_old_verdict(now)
             return beat(peers, sent_at, now)
 
         def tapped_event() -> object:
@@ -197,11 +227,21 @@ class Follower:
             self._was_told = self.model.quorate and now < self.lease_until(now)
             # The arbiter may now give its vote to another ring, so only members support the old verdict.
             self._until = min(self.lease_until(now, device=False), now + SHARE * self._t_excl)
+            table = self.model.table
+            others = {n: table[n].votes for n in self.model.members if n != self.me and n in table}
+            self._old = _OldVerdict(others, self.model.quorum - table[self.me].votes, dict(self._beats), self._t_excl)
+        self._old.t_excl = min(self._old.t_excl, change.exclusion)
+        options = self.model.options
+        present = sum(options.votes.get(n, 0) for n in change.members)
+        is_majority = 2 * present > sum(options.votes.values()) + options.votes_of_device
+        if is_majority and {*self._old.votes} <= {*change.members}:
+            self._until = max(self._until, change.answered_at + SHARE * change.exclusion)
+        self._renewable_until = now + SHARE * self._old.t_excl if is_majority else -inf
         self._syncing, self._ring = True, change.ring_id
         self._beats.clear()
         pending, self.model.timer = self.model.timer, False
         self.model.sync_init(change.members)
-        self._t_excl = self.model.options.t_excl
+        self._t_excl = min(self.model.options.t_excl, change.exclusion or inf)
         if self.model.timer:  # it restarts only where the rules require it; otherwise it continues
             self._window = now + self.model.options.last_man_standing_window
         self.model.timer |= pending
@@ -211,8 +251,26 @@ class Follower:
         if self._device_due:
             self._device = now + self.model.options.device_sync_timeout
 
+    def _renew_old_verdict(self, now: float) -> None:
+        """Extend the old verdict by the answers of a new ring with a majority, which every quorum would overlap."""
+        if self._syncing and now < self._until + SLIVER:
+            answers = [self._beats.get(node, -inf) for node in self.model.members if node != self.me]
+            self._until = max(self._until, min([self._renewable_until, now, *answers]) + SHARE * self._old.t_excl)
+
+    def _on_promise(self, peer: NodeId, ring_id: RingId, sent_at: float, now: float) -> None:
+        """Extend the old verdict. Outside a barrier, the service passes the promise to its `beat`."""
+        self._now = now
+        if self._syncing and now < self._until:
+            self._old.beats[peer] = max(sent_at, self._old.beats.get(peer, -inf))
+            self._until = max(self._until, self._old.answered_until())
+
     def _limit_exclusion(self, t_excl: float, now: float) -> None:
         self._t_excl = min(self.model.options.t_excl, t_excl)
+
+    def _set_exclusion(self, t_excl: float, now: float) -> None:
+        self._at(now)
+        self.model.options = replace(self.model.options, t_excl=t_excl)
+        self._t_excl = min(self._t_excl, t_excl)
 
     def _sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
         newest, ahead = self._service.newest, self._service.ahead
@@ -258,7 +316,9 @@ class Follower:
                 model.cancel_wait()
 
     def _set_expected(self, value: int, for_good: bool = False) -> None:
-        votes = self.model.table[self.me].votes
+        table = self.model.table
+        has_voters = any(entry.member and entry.votes for entry in table.values())
+        votes = table[self.me].votes if has_voters else 1  # a recovery of sleepers alone gives this node a vote
         self._multicasts.append(Configured(value, votes) if for_good else SetExpected(value))
 
     def _set_device(

@@ -17,13 +17,14 @@ from tests.sim.compiling.sources import sources
 TAPPED = {
     "": ("LOCK_TIMEOUT",),
     "Endpoint": ("next_event", "submit"),
-    "Srp": ("set_progress",),
+    "Srp": ("receive", "set_progress"),
     "Votequorum": (
         "beat",
         "cancel_wait_for_all",
         "handle_timeout",
         "prepare_leave",
         "on_leave",
+        "on_promise",
         "limit_exclusion",
         "next_event",
         "on_configuration",
@@ -32,6 +33,7 @@ TAPPED = {
         "on_removal",
         "set_abstaining",
         "set_device",
+        "set_exclusion",
         "set_expected",
         "set_votes",
         "sync_activate",

@@ -12,17 +12,20 @@ recovers, the cluster must converge, and every checker of the simulator runs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 
 from cfs.tree.operations import Kind, Operation
 from clusterd.node.node import Node
 from tests.sim.build import CONFIG, FOREIGN, MOVED
+from tests.sim.checkers import planned_work
 from tests.sim.checkers.changes import DONE, Change
 from tests.sim.config_text import Draft
 from tests.sim.generation import Generation
 from tests.sim.history import ACKED, FAILED, REFUSED, UNKNOWN, Call
 from tests.sim.network import PathKey, address_of
 from tests.sim.recovery import recover, request
+from tests.sim.restarts import Bystanders, may_fail
 from tests.sim.stories.branches import Crashes, Fork, Section, lose_each
 from tests.sim.stories.queries import Queries
 from tests.sim.stories.stage import Stage
@@ -39,6 +42,7 @@ class StoryCluster(Queries):
 
     def __init__(self, stage: Stage, fork: Fork) -> None:
         super().__init__(stage)
+        self.guests = stage.guests
         self._fork = fork
         self._stretches: list[Section] = []
         self._numbers = 0
@@ -130,6 +134,28 @@ class StoryCluster(Queries):
         for key in self.stage.network.paths:
             if key[2] == link and key[0] < key[1]:
                 self.stage.network.change(key, loss=share)
+
+    def set_round_trip(self, seconds: float, *nodes: NodeId) -> None:
+        """Let a round trip between each of `nodes` (default: all) and any other node take this long."""
+        for key in self.stage.network.paths:
+            if not nodes or not {*nodes}.isdisjoint(key[:2]):
+                self.stage.network.change(key, delay=seconds / 2)
+
+    def stall(self, seconds: float, *nodes: NodeId, loses: bool = False) -> None:
+        """Hold back all packets to and from `nodes` (default: all) for a while, or lose them."""
+        network = self.stage.network
+        keys = [key for key in network.paths if not nodes or not {*nodes}.isdisjoint(key[:2])]
+        for key in keys:
+            (network.cut if loses else network.clog)(key)
+        self.run(seconds)
+        for key in keys:
+            (network.heal if loses else network.unclog)(key)
+
+    def expect_host(self, node: NodeId, round_trip: float) -> None:
+        """Do what `node` does before it admits a host that is this far from all members."""
+        host, running = self._host(node), self._running(node)
+        least = running.timeouts.expect_host([round_trip] * len(self.ring(node)), host.now())
+        self.until(lambda: running.agreement.shortest_exclusion >= least, "longer timeouts")
 
     def pause(self, node: NodeId, seconds: float) -> None:
         """Stop a node's process for a while, as SIGSTOP does."""
@@ -302,6 +328,10 @@ class StoryCluster(Queries):
         """Change the votes of `node`, reload on node `at`, and wait until the change is active there."""
         self._wait_done(self.stage.administrator.set_votes(self._host(at), node, votes))
 
+    def set_sites(self, sites: str, at: NodeId) -> None:
+        """Give each node the site with its letter, reload on node `at`, and wait until the change is active there."""
+        self._wait_done(self.stage.administrator.set_sites(self._host(at), sites))
+
     def unplug(self, *nodes: NodeId) -> None:
         """Cut nodes off from the network that `move` changes to."""
         links = self.stage.plan.links
@@ -424,6 +454,29 @@ class StoryCluster(Queries):
         running = {host.me for host in self._up()}
         ready = all(self.ring(n) == running and self.writable(n) and self.state(n) == "synced" for n in running)
         return ready and self.quorate() == running
+
+    @contextmanager
+    def unnoticed_by(self, *nodes: NodeId) -> Iterator[None]:
+        """Require that these nodes keep their verdict and a lease during the block, and that no write fails (L9)."""
+        watching = Bystanders(self.stage, nodes)
+        self.until(lambda: watching.have_leases, "the leases")
+        yield
+        watching.finish()
+        self.until(lambda: watching.have_answers, "the last writes")
+        planned_work.check(self.stage.history)
+
+    def restarted(self, node: NodeId, down: float = 0.5) -> None:
+        """Stop a node cleanly once it may fail, start it `down` seconds after its exit, and wait until it is back."""
+        self.stopped(node)
+        self.run(down)
+        self.formed(node)
+
+    def stopped(self, node: NodeId) -> None:
+        """Stop a node cleanly once it may fail, and wait until its process has exited."""
+        host = self._host(node)
+        self.until(lambda: may_fail(host), f"node {node} to be spared")
+        host.leave()
+        self.until(lambda: not host.up, f"the exit of node {node}")
 
     def settled(self, *parts: Iterable[NodeId]) -> None:
         """Run until the running nodes form exactly these rings."""

@@ -34,6 +34,10 @@ class Queries:
         client = self._running(node).device.client
         return None if client is None else client.vote.answer
 
+    def has_arbiters_vote(self, node: NodeId) -> bool:
+        client = self._running(node).device.client
+        return client is not None and client.vote.cast
+
     def links_in_use(self) -> set[int]:
         """Return the links on which any running node sends data."""
         rows = (row for host in self._up() for row in self._running(host.me).endpoint.links.path_rows())
@@ -47,6 +51,10 @@ class Queries:
     def ring_id(self, node: NodeId) -> RingId:
         """Return the id of the ring that the node installed last. Each new ring has a new id."""
         return self._running(node).endpoint.srp.ring_id
+
+    def routes(self) -> set[tuple[NodeId, ...]]:
+        """Return the order in which the token passes the members, as each running node knows it."""
+        return {self._running(host.me).endpoint.srp.route for host in self._up()}
 
     def rings(self) -> list[set[NodeId]]:
         """Return all current rings."""
@@ -85,6 +93,25 @@ class Queries:
             if h.process and (not nodes or h.me in nodes)
         ]
         return sum(before and not now for one in verdicts for before, now in pairwise(one))
+
+    def token(self, node: NodeId) -> float:
+        """Return the node's token timeout in seconds."""
+        return self._running(node).active_config.config.transport.totem.token
+
+    def tokens(self) -> set[float]:
+        """Return the token timeouts of the running nodes."""
+        return {self.token(host.me) for host in self._up()}
+
+    def lowerings(self, node: NodeId) -> int:
+        """Return how often the timeouts were lowered, including a step that the node has received but not taken."""
+        return self._running(node).timeouts._kept.timeouts.lowerings
+
+    def token_reason(self, node: NodeId) -> str:
+        return self._running(node).timeouts.reason(self._host(node).now())
+
+    def too_slow(self, node: NodeId) -> str:
+        """Return what `clusterctl status` says about a network that is slower than its timeouts, or ""."""
+        return str(self._running(node).timeouts.shortfall(self._host(node).now()) or "")
 
     def writable(self, node: NodeId) -> bool:
         return self._running(node).replica.status().writable

@@ -73,6 +73,7 @@ class Stage(Cluster):
         for watcher in self.watchers:
             watcher.start()
         self.monitor.start()
+        self.guests.begin(events=False)
 
     def _on_start(self, node: NodeId) -> Callable[[Node], None]:
         def started(running: Node) -> None:
@@ -85,10 +86,14 @@ class Stage(Cluster):
         """Repair everything. L1 must hold, and every node must acknowledge a write. Raises Violation."""
         self.heal()
         self.wire.clear()
+        self.sleepers.wake_all()
         self.finish_trials()
+        self.adopt_timeouts()
+        self.clock.run(self.clock.now + liveness.RING_WITHIN * (self.plan.settings.slowness - 1))
         started, clock = self.clock.now, self.clock
         clock.run(started + 1.0)
         self.workload.stop()
+        self.guests.end()
         clock.run(started + liveness.RING_WITHIN)
         while (end := self.monitor.last_hold_down_end() + liveness.RING_WITHIN) > clock.now:
             clock.run(end)

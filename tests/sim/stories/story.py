@@ -13,6 +13,7 @@ from typing import Any
 from quorum.options import QuorumOptions
 from tests.sim.arbiter.setup import DEFAULT, ArbiterSetup
 from tests.sim.history import Violation
+from tests.sim.sites import NO_SITES, Sites
 from tests.sim.stories.branches import Fork
 from tests.sim.stories.language import StoryCluster
 from tests.sim.stories.stage import Stage, plan_of
@@ -50,7 +51,10 @@ class Story:
         links: int = 1,
         administered: tuple[str, ...] = (),
         confirm: int = 0,
+        quiet: float = 0.0,
         arbiter: ArbiterSetup = DEFAULT,
+        guests: int = 0,
+        sites: Sites = NO_SITES,
         **quorum: Any,
     ) -> StoryCluster:
         """Create a cluster of `nodes` machines, all stopped.
@@ -58,13 +62,16 @@ class Story:
         votes:        of nodes that do not have one vote.
         administered: the operator's actions in the story ("set-expected", "remove", ...), for the checkers.
         confirm:      see Plan.
+        quiet:        see Plan.
         arbiter:      casts the votes of the quorum device, if there is one.
+        guests:       the number of protected guests (tests/sim/guests/load.py).
         quorum:       further fields of QuorumOptions.
         """
         assert self.play is None, "one story, one cluster"
         all_votes = {node: (votes or {}).get(node, 1) for node in range(1, nodes + 1)}
         plan = plan_of(self.name, all_votes, QuorumOptions(votes=all_votes, **quorum), links, administered, confirm)
-        plan = replace(plan, settings=replace(plan.settings, arbiter=arbiter))
+        plan = replace(plan, quiet=quiet, settings=replace(plan.settings, arbiter=arbiter), sites=sites)
+        plan = replace(plan, guests=guests)
         self.play = StoryCluster(Stage(plan, self._watched, self._echo), self.fork)
         self.play.stage.workload.stop()
         return self.play

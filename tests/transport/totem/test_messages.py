@@ -194,3 +194,16 @@ def test_any_rows_and_votes_fit_into_a_join() -> None:
     assert sorted(read.views) == list(range(1, 11))
     assert read.views[1].row == {2, 3}
     assert read.views[1].votes == 0xFFFF
+
+
+@pytest.mark.parametrize("seconds", [0.03, 0.6, 3.0, 10.0, 500.0])
+def test_a_commit_token_rounds_the_exclusion_time_down(seconds: float) -> None:
+    """A longer time would let a lease outlast it."""
+    sent = CommitToken(RING, 1, [Entry(3, 1, filled=True, exclusion=seconds)])
+    assert 0.95 * seconds < CommitToken.decode(sent.encode()).entries[0].exclusion <= seconds
+
+
+def test_an_entry_of_the_previous_version_has_no_exclusion_time() -> None:
+    """That version writes 1 for every filled entry."""
+    data = commit().encode()
+    assert (data[31], CommitToken.decode(data).entries[0].exclusion) == (1, 0.0)

@@ -74,7 +74,7 @@ def test_root_stops_only_processes_of_the_daemons_user(tmp_path: Path):
         assert process.poll() is None
 
 
-@pytest.mark.parametrize("action", [service.start, service.restart])
+@pytest.mark.parametrize("action", [service.start, service.restart_mount])
 def test_mount_that_waits_for_the_tree_does_not_hold_up_the_command(
     action: Callable[[NodePaths], object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

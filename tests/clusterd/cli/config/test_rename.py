@@ -28,6 +28,21 @@ def test_files_move_to_new_name(ctl: Ctl, node: ServedNode, named: str) -> None:
     assert "nodes/n2" not in node.backend.tree and RENAMING not in node.backend.tree
 
 
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        ("ha/placement/100", "nodes: n2.old {} n22\nsites: n2\n"),
+        ("storage.cfg", "dir: n2\n\tpath /n2\n\tnodes a-n2,{},n1\n"),
+        ("replication.cfg", "local: 100-0\n\ttarget {0}\n\tcomment n2\n\nlocal: 101-0\n\tsource {0}\n"),
+    ],
+)
+def test_rules_storages_and_jobs_follow_the_new_name(ctl: Ctl, path: str, text: str) -> None:
+    ctl("fs", "mkdir", "-p", "ha/placement")
+    ctl("fs", "put", path, stdin=text.format("n2").encode())
+    assert ctl("node", "rename", "n2", "db2").status == 0
+    assert ctl("fs", "cat", path).out == text.format("db2")
+
+
 def test_name_with_files_of_removed_node_is_refused(ctl: Ctl, node: ServedNode) -> None:
     """The name is refused before anything changes. Otherwise, the node would take over the removed node's guests."""
     guest(ctl, "n2")

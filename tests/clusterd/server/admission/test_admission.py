@@ -23,7 +23,7 @@ from clusterd.control.codes import JOIN_DEADLINE
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
-from clusterd.control.responses.network import ProbeRow, ProbeTarget
+from clusterd.control.responses.network import ProbeRow, ProbeTarget, TooSlow
 from clusterd.health import running_version
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import known_addresses
@@ -58,6 +58,7 @@ class Cluster:
     def __init__(self) -> None:
         self.state = TreeState()
         self.config: ClusterConfig = load_config(three().encode(), NodeSelector(node="n1"))
+        self.rows: list[Any] = []
         self.fails: Exception | None = None
         self.against: list[str] = []
         self.log: list[str] = []
@@ -88,7 +89,13 @@ class Cluster:
 
     async def measure(self, targets: list[ProbeTarget], secret: bytes) -> list[ProbeRow]:
         self.measured = (targets, secret)
-        return []
+        return self.rows
+
+    def too_slow(self, round_trips: list[float]) -> TooSlow | None:
+        return None
+
+    async def raise_timeouts(self, round_trips: list[float]) -> None:
+        self.raised = round_trips, self.names()
 
     async def configure(self, text: bytes) -> None:
         if self.fails is not None:
@@ -526,7 +533,7 @@ async def test_a_change_with_unknown_outcome_is_cleaned_up(world: World):
 
 
 async def test_some_problems_can_be_overridden(world: World):
-    """A host with guests can join with --force."""
+    """A host of version 0.3.0, which cannot bring its guests along, joins without them with --force."""
     with_guests = JoiningHost("hp4", {0: "10.0.0.4"}, b"\x04" * 32, version="0.1.0", guests=(100,))
     with pytest.raises(Refused, match="hp4 has guests"):
         await world.admission.admit("10.0.0.4", TOKEN, with_guests, TICKET)
@@ -539,6 +546,13 @@ async def test_paths_to_a_host_are_measured_before_it_is_admitted(world: World):
     assert world.cluster.measured == ([{"name": "hp4", "address": "10.0.0.4", "port": 5405, "link": 0}], b"p" * 16)
     with pytest.raises(NotAdmitted):
         await world.admission.measure("10.0.0.4", "no", HP4, b"p" * 16)
+
+
+async def test_the_timeouts_are_raised_before_a_far_host_is_listed(world: World):
+    world.cluster.rows, before = [{"latency_s": 0.3}, {"latency_s": None}], world.cluster.names()
+    await world.admission.measure("10.0.0.4", TOKEN, HP4, b"p" * 16)
+    await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
+    assert world.cluster.raised == ([0.3], before)
 
 
 async def test_the_tree_contains_no_secrets(world: World):

@@ -79,16 +79,6 @@ def test_a_host_can_repeat_a_join_that_was_not_completed():
     assert check_host(before, CONFIG, (), "0.1.0", before=3) == ([], [])
 
 
-def test_guests_of_an_earlier_node_are_no_conflict():
-    """A host that was a node before finds its guests in the cluster's files."""
-    returning = replace(GOOD, guests=(100, 101))
-    problems, warnings = check_host(returning, CONFIG, (), "0.1.0", known=(100, 101))
-    assert [problem["message"].partition(" (")[2] for problem in problems] == [
-        "100, 101) that the cluster already lists for hp4: with --force, the cluster's files replace this host's"
-    ]
-    assert warnings == []
-
-
 def test_a_host_is_told_which_guests_it_takes_over():
     """A new host may have the name of an earlier node, whose guests are still in the cluster's files."""
     problems, warnings = check_host(GOOD, CONFIG, (), "0.1.0", known=(100,))

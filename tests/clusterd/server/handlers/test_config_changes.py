@@ -12,6 +12,7 @@ from clusterd.paths import CONFIGURATION
 from quorum.overlap import TOO_MUCH
 from tests.clusterd.memory import MemoryCluster, config_text
 from tests.clusterd.server.handlers.config_clients import SECOND, SLOWER, THIRD, Socket, ahead, everywhere, formed
+from tests.clusterd.server.handlers.views import views_of
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
 
 
@@ -166,6 +167,16 @@ def test_a_client_can_wait_for_the_confirmation() -> None:
         assert await socket.backend.admin.config_confirmed() == confirmed
 
     asyncio.run(run())
+
+
+def test_a_client_sees_that_a_change_is_being_agreed_on() -> None:
+    memory, seen = formed(), []
+    views = views_of(memory, memory.hosts[2].node)
+    memory.run_action(1, lambda: memory.hosts[1].node.change_config(SECOND, memory.now))
+    for _ in range(1000):
+        memory.run(0.0001)
+        seen.append((views.config_text()["config_version"], views.config_text().get("pending", False)))
+    assert list(dict.fromkeys(seen))[-2:] == [(1, True), (2, False)]
 
 
 def test_a_client_can_roll_an_unconfirmed_change_back() -> None:

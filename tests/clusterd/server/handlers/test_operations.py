@@ -31,6 +31,7 @@ NEWCOMER = {
 }
 REQUESTS: dict[str, dict[str, Any]] = {
     "expected": {"votes": 3},
+    "shutdown": {"within": 60.0},
     "configure": {"text": "totem {\n}\n", "version": 1},
     "join_check": NEWCOMER,
     "join_measure": NEWCOMER | {"probe": "ab" * 16},

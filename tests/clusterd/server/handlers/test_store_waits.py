@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
@@ -37,10 +38,9 @@ async def writable(memory: MemoryCluster, seconds: float) -> list[bool]:
     return told
 
 
-@pytest.mark.parametrize("timeout", [store_waits.REOPEN_TIMEOUT, 0.0])
-def test_a_returning_node_makes_no_file_system_read_only(timeout: float, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The store closes for a few milliseconds, and writes wait until it reopens."""
-    monkeypatch.setattr(store_waits, "REOPEN_TIMEOUT", timeout)
+def test_a_returning_node_makes_no_file_system_read_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The store closes for a while, and writes wait until it reopens, even for longer than REOPEN_TIMEOUT."""
+    monkeypatch.setattr(store_waits, "REOPEN_TIMEOUT", 0.0)
     memory = MemoryCluster(3)
     memory.run(2.0)
     memory.kill(3)
@@ -48,7 +48,7 @@ def test_a_returning_node_makes_no_file_system_read_only(timeout: float, monkeyp
     memory.boot(3, ring_seq=1000)
     told = asyncio.run(writable(memory, 5.0))
     assert memory.hosts[3].node.replica.write_refusal() is None
-    assert told == ([True] if timeout else [True, False, True])
+    assert told == [True]
 
 
 def test_a_loss_of_quorum_makes_file_systems_read_only_at_once() -> None:
@@ -58,3 +58,32 @@ def test_a_loss_of_quorum_makes_file_systems_read_only_at_once() -> None:
     memory.kill(3)
     memory.kill(1)
     assert asyncio.run(writable(memory, 5.0)) == [True, False]
+
+
+@pytest.mark.parametrize("opens", [True, False])
+async def test_a_write_waits_for_as_long_as_the_store_is_reopening(
+    opens: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the store stays closed after all, the write is refused and the file systems are informed."""
+    monkeypatch.setattr(store_waits, "REOPEN_TIMEOUT", 0.001)
+    state = SimpleNamespace(refusal="closed", is_reopening=True)
+    context = SimpleNamespace(
+        loop=asyncio.get_running_loop(),
+        node=SimpleNamespace(replica=SimpleNamespace(write_refusal=lambda: state.refusal)),
+        views=SimpleNamespace(is_reopening=lambda: state.is_reopening),
+        stays_quorate=lambda: True,
+    )
+    told: asyncio.Queue[bool] = asyncio.Queue()
+    reopening = store_waits.Reopening(cast(Any, context), lambda: told.put_nowait(reopening.expected()))
+    reopening.on_store_status()
+    write = asyncio.ensure_future(reopening.wait())
+    for _ in range(10):  # each comes a REOPEN_TIMEOUT later
+        assert await asyncio.wait_for(told.get(), 10.0)
+    assert not write.done()
+    state.is_reopening = False
+    if opens:
+        state.refusal = None
+        reopening.on_store_status()
+    assert await write is opens
+    while await asyncio.wait_for(told.get(), 10.0):
+        pass

@@ -27,6 +27,7 @@ class TreeClient:
         self.files = self
         self.store_readable = self.store_current = True
         self.store_awaited = False
+        self.last_texts: dict[str, str] | None = None
         self.room = room
         self.sent: list[Mapping[str, Any]] = []
         self.history = "h1"
@@ -277,3 +278,13 @@ def test_an_incomplete_step_does_not_change_the_copy() -> None:
         same(mirror, client.state)
 
     asyncio.run(main())
+
+
+async def test_a_restart_is_announced_once_and_before_the_tree_becomes_read_only() -> None:
+    client = TreeClient()
+    TreeStream(client, 1, client, None)
+    await read(client, Mirror())
+    client.last_texts, client.store_current = {".vmlist": "guests"}, False
+    client.wake()
+    client.wake()
+    assert [*client.sent[0].items(), *map(list, client.sent[1:])] == [("restarting", client.last_texts), ["mark"]]

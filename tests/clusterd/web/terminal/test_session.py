@@ -7,6 +7,7 @@ import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -69,6 +70,16 @@ def test_keys_reach_the_program_and_its_output_the_browser(run: Callable[[str], 
     browser = run('read line; echo "read $line on $TERM"')
     browser.send(keys="äb\x7fc\r")  # with Backspace
     assert browser.read_until(b"").endswith("read äc on xterm-256color\r\n".encode())
+
+
+def test_a_long_paste_waits_for_its_program(run: Callable[[str], FakeBrowser], tmp_path: Path):
+    os.mkfifo(gate := tmp_path / "gate")
+    browser = run(f"stty raw -echo; echo ready; cat {gate}; head -c 1000000 | wc -c")
+    browser.read_until(b"ready")
+    for _ in range(250):
+        browser.send(keys="x" * 4000)
+    gate.write_text("")
+    browser.read_until(b"1000000")
 
 
 def test_the_program_knows_the_size(run: Callable[[str], FakeBrowser]):

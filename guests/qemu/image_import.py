@@ -1,7 +1,7 @@
 """Copies a disk image into a volume.
 
-This runs in the caller's process and with the caller's permissions. If the service did it, any user could make it read
-any file of the host.
+For a file, this runs in the caller's process and with the caller's permissions. If the service did it, any user could
+make it read any file of the host. The service imports only volumes.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import shutil
 import stat
 import tempfile
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -34,12 +35,14 @@ class Source(NamedTuple):
 
     pinned: the path from which to read the image. Other users cannot modify or replace the file that it refers to.
     size:   the image's virtual size in bytes.
+    helper: a name for the QEMU that reads it; "" for one that is unique to this process.
     """
 
     path: str
     pinned: Path
     format: str
     size: int
+    helper: str = ""
 
 
 def find_paths(socket: str) -> HostPaths:
@@ -52,31 +55,44 @@ def find_paths(socket: str) -> HostPaths:
     return HostPaths(folder if is_lab else None)
 
 
+def examine_volume(paths: HostPaths, volume: Volume, helper: str, opened: ExitStack) -> Source:
+    """Do as `examine_image` for a volume. A guest can forge a header, so the format of its disk is never guessed."""
+    pinned = opened.enter_context(Volumes(paths).pin(replace(volume, base="")))
+    return _examine(paths, Source(str(volume), pinned, volume.format if volume.owner else "", 0, helper), opened)
+
+
 def examine_image(paths: HostPaths, path: str, opened: ExitStack) -> Source:
     """Detect an image's format and size. Refuse an image with backing files, which could be any files on this host.
 
     opened: an ExitStack that keeps the image open, so that the returned `pinned` path stays valid.
     """
-    pinned = opened.enter_context(pin(path, follow=True))
+    return _examine(paths, Source(path, opened.enter_context(pin(path, follow=True)), "", 0), opened)
+
+
+def _examine(paths: HostPaths, source: Source, opened: ExitStack) -> Source:
+    path, pinned = source.path, source.pinned
     if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a backing file after the check
         original, pinned = pinned, _create_draft(opened)
         run_program("cp", "--sparse=always", original, pinned)
     try:
-        image_format = call_within(PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
-        size = measure_image(*_prepare_qemu(paths, opened), ImageFile(pinned, image_format))
+        detect = partial(call_within, PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
+        image_format = "raw" if source.format == "raw" else detect()
+        size = measure_image(*_prepare_qemu(paths, source, opened), ImageFile(pinned, image_format))
     except NeedsOtherFile:
         hint = "if you trust it, first merge them with `qemu-img convert`"
         raise UsageError(f"{path} refers to other files", hint) from None
     except QemuRefused as error:
         raise Failed(f"cannot import {path}: {error.message}") from None
-    return Source(path, pinned, image_format, size)
+    return Source(path, pinned, image_format, size, source.helper)
 
 
 def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> None:
     """Write the image `source` to an empty volume of `size` bytes. Raises ClientError or OSError on failure."""
     try:
         with Volumes(paths).pin(volume) as target, ExitStack() as opened:
-            convert = partial(convert_image, *_prepare_qemu(paths, opened), ImageFile(source.pinned, source.format))
+            convert = partial(
+                convert_image, *_prepare_qemu(paths, source, opened), ImageFile(source.pinned, source.format)
+            )
             if volume.format == "raw" or is_private(target):
                 convert(ImageFile(target, volume.format))
                 return
@@ -94,14 +110,14 @@ def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> 
         raise Denied(f"cannot write to {volume}: {error.strerror}", hint) from None
 
 
-def _prepare_qemu(paths: HostPaths, opened: ExitStack) -> tuple[Launcher, str]:
+def _prepare_qemu(paths: HostPaths, source: Source, opened: ExitStack) -> tuple[Launcher, str]:
     """Return a Launcher and a name for starting a helper QEMU process.
 
     If the user is not root, the helper keeps its files in a temporary directory.
     """
     if os.geteuid() != 0 and not paths.in_lab:
         paths = HostPaths(Path(opened.enter_context(tempfile.TemporaryDirectory())))
-    return Launcher(paths, Volumes(paths), lambda: None), f"import-{os.getpid()}"
+    return Launcher(paths, Volumes(paths), lambda: None), source.helper or f"import-{os.getpid()}"
 
 
 def _create_draft(opened: ExitStack) -> Path:

@@ -1,0 +1,69 @@
+"""`node sleep` and `node wake`: switch a node off without a loss of quorum, and on again."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import click
+
+from clusterd.cli import options
+from clusterd.cli.declare import argument, command
+from clusterd.cli.output import print_error
+from clusterd.cli.steps import confirm
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import MEMBER, SECONDS
+from clusterd.text import label_list
+
+_node = argument("node", "name, id or address of the node", MEMBER)
+
+
+@command
+@_node
+@options.yes
+@options.dry_run
+def sleep(ui: Terminal, node: str, yes: bool, dry_run: bool) -> None:
+    """Give up a node's vote, and power it off.
+
+    Moves or stops its guests, and takes its vote away first. So three nodes can go down to one, which keeps writing.
+    The last node with a vote cannot sleep. Asks first if one copy of the files would be left, or if guests would lose
+    their protection.
+    """
+    from clusterd.admin.sleep import sleep_node
+
+    with ui.client() as client:
+        result = sleep_node(
+            client, node, confirm=lambda text: confirm(f"{text} (yes/no)", yes), dry_run=dry_run, report=ui
+        )
+    ui.print_answer(result, lambda: next(iter(result["changed"]), f"{result['name']} already sleeps"))
+
+
+@command
+@_node
+@click.option("--timeout", metavar="S", type=SECONDS, default=600.0, help="seconds to wait (exit 5); default: 600")
+def wake(ui: Terminal, node: str, timeout: float) -> int:
+    """Wake a sleeping node, and bring its guests back.
+
+    Sends wake-on-LAN, so run it in that node's network. The vote returns by itself once the node has caught up, also if
+    you press its power button instead. This command also undoes an unfinished `node sleep`. Exits with 1 if a guest
+    cannot return.
+    """
+    from clusterd.admin.node_guests import describe_ways_out
+    from clusterd.admin.sleep import wake_node
+    from clusterd.cli.hints import adapt_commands
+
+    with ui.client() as client:
+        switch_on = partial(_start_in_lab, ui.lab_name) if ui.node else None
+        result = wake_node(client, node, timeout=timeout, switch_on=switch_on, report=ui)
+    ui.print_answer(result, lambda: next(iter(result["changed"]), f"{result['name']} is already awake"))
+    if failed := [one for one in result["guests"] if one["error"]]:
+        text = f"{label_list('guest', [one['id'] for one in failed])} cannot return to {result['name']}"
+        print_error(text, adapt_commands(ui, f"{describe_ways_out(failed)}; then run the command again"))
+    return int(bool(failed))
+
+
+def _start_in_lab(lab: str, node: int) -> None:
+    import time
+
+    from clusterd.lab import actions, layout, waiting
+
+    actions.start(layout.load_existing(lab), [node], time.monotonic() + 30.0, waiting.Progress(lambda _: None))

@@ -1,0 +1,197 @@
+"""Takes this node through a shutdown of the whole cluster, in step with all nodes that it reaches.
+
+The nodes exchange notices outside the ring, so a shutdown needs no quorum, ring or disk. Nothing is stored, and the
+next boot is like one after a power failure. Each node passes through these stages:
+
+    GUESTS   It refuses writes, so no guest can start or move. It keeps its quorum, which protected guests need.
+    IDLE     Its guests are off, and its pending writes have ended.
+    CLOSED   All nodes are idle. It gives up its quorum and its arbiter, so that no smaller ring can change the votes.
+    OFF      All nodes are closed. It leaves the ring, and its host powers off.
+
+A node stops waiting for a peer that has fallen silent, and for anything at all when the deadline comes near.
+docs/internals/wire-protocol.md specifies the notices. Times are seconds on this node's clock.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from dataclasses import dataclass
+from enum import IntEnum
+from math import inf
+
+from clusterd.control.codes import MAX_STOP_RANK, STOP_RANK_KEY
+from clusterd.node.device import NodeDevice
+from clusterd.node.events import NodeEvent, PowerOff, ShutdownProgress
+from clusterd.node.give_way import GiveWay
+from clusterd.node.sleep import Sleep
+from clusterd.reconfig.context import NodeContext
+from quorum.reasons import SHUTTING_DOWN
+from transport.events import PeerMessage
+from transport.ids import NodeId
+
+RESERVE = 10.0
+"""Seconds before the deadline at which the remaining guests are switched off. It is at most a third of the time."""
+SILENCE = 2.0
+"""Seconds, plus the token timeout, after which a silent peer is not waited for. By then it is outside the ring."""
+FIRST_BYTE = b"\x63"
+_HEAD = FIRST_BYTE + b"\x01"  # with the version
+_NOTICE = struct.Struct("!BIQQIII")  # stage, rank, stamp, echo, and the milliseconds until the three times
+_INTERVAL, _PROGRESS_INTERVAL = 0.1, 1.0
+_NOBODY = MAX_STOP_RANK + 1  # the turn while the rank of a peer is unknown
+
+
+class Stage(IntEnum):
+    """The progress of a node. A node that is RUNNING takes no part in a shutdown."""
+
+    RUNNING = 0
+    GUESTS = 1
+    IDLE = 2
+    CLOSED = 3
+    OFF = 4
+
+
+@dataclass(slots=True)
+class _Peer:
+    """The latest notice of another node.
+
+    heard_at: when it arrived or, before the first one, when this node began to wait for it.
+    rank:     the highest rank of the peer's running guests.
+    stamp:    the peer's clock in milliseconds.
+    """
+
+    heard_at: float
+    stage: Stage = Stage.RUNNING
+    rank: int = _NOBODY
+    stamp: int = 0
+
+
+class Shutdown:
+    """This node's part in a shutdown of the cluster.
+
+    turn:     guests with at least this rank may be shut down now (see STOP_RANK_KEY).
+    is_late:  True if the guests that still run must be switched off.
+    deadline: when this node powers off at the latest.
+    """
+
+    def __init__(
+        self, context: NodeContext, device: NodeDevice, give_way: GiveWay, sleep: Sleep, events: deque[NodeEvent]
+    ) -> None:
+        self._context = context
+        self._device = device
+        self._give_way = give_way
+        self._sleep = sleep
+        self._events = events
+        self.stage = Stage.RUNNING
+        self.turn = _NOBODY
+        self.is_late = False
+        self.deadline = inf
+        self._hurry_at = inf  # from then on, a slow guest no longer keeps the others from shutting down
+        self._late_at = inf
+        self._peers: dict[NodeId, _Peer] = {}
+        self._notice_at, self._progress_at = inf, -inf
+
+    @property
+    def is_active(self) -> bool:
+        return self.stage is not Stage.RUNNING
+
+    def stage_of(self, node: NodeId) -> Stage:
+        """Return the last stage that a node has reported."""
+        peer = self._peers.get(node)
+        return self.stage if node == self._context.me else Stage.RUNNING if peer is None else peer.stage
+
+    # -- input -----------------------------------------------------------------------------------------------
+
+    def begin(self, seconds: float, now: float) -> None:
+        """Shut the cluster down within `seconds`. If a shutdown is in progress, the earlier deadline applies."""
+        for_guests = seconds - min(RESERVE, seconds / 3)
+        self._take_part(for_guests / 2, for_guests, seconds, now)
+        self.handle_timeout(now)
+
+    def on_peer_message(self, message: PeerMessage, now: float) -> None:
+        """Handle a notice from another node. Ignore one that is malformed."""
+        payload = message.payload
+        if not payload.startswith(_HEAD) or len(payload) < len(_HEAD) + _NOTICE.size:
+            return
+        number, rank, stamp, echo, hurry, late, end = _NOTICE.unpack_from(payload, len(_HEAD))
+        if number > Stage.OFF:
+            return
+        peer = _Peer(now, Stage(number), rank, stamp)
+        if Stage.RUNNING < peer.stage < Stage.OFF:  # a host that is powering off must not stop one that has booted
+            if not self.is_active and not (echo and 0 <= now - echo / 1000 < self._silence):
+                self._send(message.sender, peer, now)  # the notice may have waited since before the power returned
+                return
+            self._take_part(hurry / 1000, late / 1000, end / 1000, now)
+        if self.is_active:
+            self._peers[message.sender] = peer
+            self._update(now)
+
+    def next_timeout(self) -> float:
+        return self._notice_at if self.stage is Stage.OFF else min(self._notice_at, self.deadline)
+
+    def handle_timeout(self, now: float) -> None:
+        self._notice_at = now
+        self._update(now)
+
+    # -- the stages ------------------------------------------------------------------------------------------
+
+    def _take_part(self, hurry: float, late: float, end: float, now: float) -> None:
+        self._hurry_at, self._late_at = min(self._hurry_at, now + hurry), min(self._late_at, now + late)
+        self.deadline = min(self.deadline, now + end)
+        if not self.is_active:
+            self._context.log.warning(f"shutdown: writes end now, and this host powers off within {end:.0f} s")
+            self.stage, self._notice_at = Stage.GUESTS, now
+            self._context.replica.end_writes(SHUTTING_DOWN, now)
+            self._give_way.stop()
+            self._sleep.stop()
+
+    def _update(self, now: float) -> None:
+        endpoint, before = self._context.endpoint, (self.stage, self.turn, self.is_late)
+        reached = sorted(endpoint.links.reachable().union(endpoint.srp.members) - {self._context.me})
+        for node in reached:
+            self._peers.setdefault(node, _Peer(now))
+        awaited = [peer for peer in self._peers.values() if now < peer.heard_at + self._silence]
+        self.turn = 0 if now >= self._hurry_at else max([self._rank, *(peer.rank for peer in awaited)])
+        self.is_late = now >= self._late_at
+        self._advance(min([Stage.OFF, *(peer.stage for peer in awaited)]), now)
+        if self.stage is not before[0] or now >= self._notice_at:
+            self._notice_at = now + _INTERVAL
+            for node in reached:
+                self._send(node, self._peers[node], now)
+        if (self.stage, self.turn, self.is_late) != before or now >= self._progress_at:
+            self._progress_at = now + _PROGRESS_INTERVAL
+            self._events.append(ShutdownProgress())
+        if self.stage is Stage.OFF and before[0] is not Stage.OFF:
+            self._events.append(PowerOff(SHUTTING_DOWN))
+
+    def _advance(self, slowest: Stage, now: float) -> None:
+        """Enter all stages that are due. slowest: the lowest stage of the peers that this node waits for."""
+        context = self._context
+        if self.stage < Stage.CLOSED:
+            is_idle = not self._rank and not context.replica.has_pending
+            self.stage = Stage.IDLE if is_idle else Stage.GUESTS
+            if (is_idle and slowest >= Stage.IDLE) or now >= (self._late_at + self.deadline) / 2:
+                self.stage = Stage.CLOSED
+                context.votequorum.on_shutdown(now)
+                self._device.set_away(True, now)
+        if self.stage is Stage.CLOSED and (slowest >= Stage.CLOSED or now >= self.deadline):
+            self.stage = Stage.OFF
+            context.endpoint.srp.set_withdrawn(True, now)  # a host that hangs now must not block those that boot
+            context.endpoint.request_poll()
+
+    @property
+    def _rank(self) -> int:
+        """The highest rank of this node's running guests; 0 if none is running."""
+        value = self._context.node_status.get_value(self._context.me, STOP_RANK_KEY)
+        return 0 if value is None else min(int.from_bytes(value.data[:4], "big"), MAX_STOP_RANK)
+
+    @property
+    def _silence(self) -> float:
+        return SILENCE + self._context.active_config.config.transport.totem.token
+
+    def _send(self, node: NodeId, peer: _Peer, now: float) -> None:
+        times = (self._hurry_at, self._late_at, self.deadline)
+        left = [int(max(0.0, at - now) * 1000) if self.is_active else 0 for at in times]
+        notice = _NOTICE.pack(self.stage, self._rank, int(now * 1000), peer.stamp, *left)
+        self._context.endpoint.send_to_peer(node, _HEAD + notice, now)
+        self._context.endpoint.request_poll()

@@ -1,0 +1,107 @@
+"""Suspends the fencing and the automatic restart of guests in the whole cluster, and resumes them."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from contextlib import suppress
+from typing import TypedDict
+
+from clusterd.client import ClientError, Conflict, Failed, UsageError
+from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.text import format_duration, label_list
+from guests.admin.session import Session
+from guests.cluster import tree
+from guests.cluster.overview import read_reports
+from guests.config.maintenance import Window
+
+OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: their fencing and their restarts go on"
+
+
+class Maintenance(TypedDict):
+    """The cluster's maintenance window.
+
+    until:       the Unix time at which it ends by itself; None if it is off.
+    unconfirmed: the nodes with protected guests whose guards have not confirmed the change.
+    """
+
+    maintenance: bool
+    until: int | None
+    changed: bool
+    unconfirmed: list[str]
+
+
+async def turn_on(session: Session, seconds: int) -> Maintenance:
+    """Open a maintenance window that ends `seconds` from now, or replace the open one. Wait until the guards follow.
+
+    Raises Failed if the guard of an online node still fences. The window stays open then.
+    """
+    cluster, report, window = session.cluster, session.report, Window(seconds, int(time.time()))
+    await session.join_group()
+    await tree.catch_up(cluster)
+    report.warn(OTHER_FENCING)
+    if not await read_reports(cluster) and not await tree.read_protections(cluster):  # no service would ever close it
+        report("no node runs clusterd-guests, so there is nothing to suspend")
+        return {"maintenance": False, "until": None, "changed": False, "unconfirmed": []}
+    await _write_window(session, window.text, f"maintenance has begun, for {format_duration(seconds)}")
+    report(f"automatic restarts of guests are suspended for {format_duration(seconds)}")
+    failures = await _update_guards(session, "fences no guest")
+    online = {node["name"] for node in (await cluster.nodes())["nodes"] if node["online"]}
+    if fencing := [f"{name}: {reason}" for name, reason in failures.items() if name in online]:
+        text = f"maintenance is on, but some guests would still be fenced ({'; '.join(fencing)})"
+        raise Failed(text, "run the command again when that is resolved, or run `clusterctl maintenance off`")
+    for name in failures:
+        report.warn(f"{name} is offline: its guard may still fence, and its guests are not restarted meanwhile")
+    return {"maintenance": True, "until": window.since + seconds, "changed": True, "unconfirmed": list(failures)}
+
+
+async def turn_off(session: Session) -> Maintenance:
+    """Close the maintenance window, and wait until the guards are armed again."""
+    await session.join_group()
+    changed = await _write_window(session, "", "maintenance was ended")
+    session.report("maintenance is off" if changed else "maintenance was not on; nothing was changed")
+    failures = await _update_guards(session, "is armed")
+    for name, reason in failures.items():
+        session.report.warn(
+            f"{name} has not confirmed that its guard is armed ({reason}): "
+            "until it does, or the whole window is over, no other node may start its guests"
+        )
+    return {"maintenance": False, "until": None, "changed": changed, "unconfirmed": list(failures)}
+
+
+async def _write_window(session: Session, text: str, event: str) -> bool:
+    """Replace the window's file, or delete it if `text` is empty. Return False if there was nothing to delete."""
+    cluster = session.cluster
+    while True:
+        await tree.catch_up(cluster)
+        file, change = await tree.read_file(cluster, MAINTENANCE_WINDOW), tree.Change()
+        if not text and not file.revision:
+            return False
+        change.write(MAINTENANCE_WINDOW, file._replace(text="\n"), text)  # the same text is a new window too
+        with suppress(Conflict):
+            await change.commit(cluster)
+            break
+    with suppress(ClientError):
+        await cluster.write_log(event, tag="clusterd-guests")
+    return True
+
+
+async def _update_guards(session: Session, outcome: str) -> dict[str, str]:
+    """Wait for the guards of all nodes that run protected guests. Return the reason for each node that has failed."""
+    guarding = {one.node for one in (await tree.read_protections(session.cluster)).values()}
+    names = [node["name"] for node in (await session.cluster.nodes())["nodes"] if node["id"] in guarding]
+
+    async def update(name: str) -> str:
+        try:
+            pending = (await session.ask(name, "update-guard", restart=False))["pending"]
+        except UsageError:
+            return "it runs an older version"
+        except ClientError as error:
+            return error.message
+        if pending:
+            return f"it is busy with {label_list('guest', pending)}"
+        session.report(f"the guard of {name} {outcome}")
+        return ""
+
+    reasons = await asyncio.gather(*map(update, names))
+    return {name: reason for name, reason in zip(names, reasons, strict=True) if reason}

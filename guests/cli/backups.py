@@ -1,0 +1,101 @@
+"""`guest backup`, `backups` and `restore`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from clusterd.cli.declare import argument, command
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import MEMBER, Value, number
+from clusterd.client import UsageError
+from clusterd.text import format_moment, format_size, join_names, parse_duration, printable
+from guests.admin import backups
+from guests.admin.session import Session
+from guests.admin.summaries import describe_start
+from guests.cli.create import new_id
+from guests.cli.runner import guest_id, print_result, start_command, with_session
+from guests.config.backup_plan import DEFAULT_KEEP, DEFAULT_TIME, BackupPlan, parse_keep, parse_time
+
+if TYPE_CHECKING:
+    from rich.console import RenderableType
+
+
+@command
+@guest_id
+@argument("storage", "a directory storage; default: local", required=False)
+@click.option("--every", metavar="T", type=Value(parse_duration), help="repeat it, such as 6h, 1d or 7d")
+@click.option("--at", metavar="HH:MM", type=Value(parse_time), help=f"counted from this time; default: {DEFAULT_TIME}")
+@click.option(
+    "--keep",
+    metavar="N",
+    type=Value(lambda text: parse_keep(text) and text),
+    help=f"such as daily=7,monthly=6; default: the last {DEFAULT_KEEP}",
+)
+@click.option("--remove", is_flag=True, help="end the schedule, and keep the backups")
+@with_session
+async def backup(
+    ui: Terminal,
+    session: Session,
+    vmid: int,
+    storage: str | None,
+    every: float | None,
+    at: str | None,
+    keep: str | None,
+    remove: bool,
+) -> None:
+    """Back a guest up, also while it runs.
+
+    With --every, also by a schedule. Only scheduled backups expire.
+    """
+    if (remove and (storage or every)) or ((at or keep) and not every):
+        raise UsageError(
+            "--at and --keep need --every, and --remove stands alone", "see `clusterctl guest backup --help`"
+        )
+    if remove:
+        print_result(ui, await backups.unschedule(session, vmid))
+        return
+    plan = BackupPlan(storage or "local", int(every), at or DEFAULT_TIME, keep or DEFAULT_KEEP) if every else None
+    print_result(ui, await backups.back_up(session, vmid, storage or "local", plan))
+
+
+@command
+@argument("vmid", "only those of this guest", number(1, (1 << 32) - 1), metavar="ID", required=False)
+@with_session
+async def list_backups(ui: Terminal, session: Session, vmid: int | None) -> None:
+    """List the backups of guests."""
+    rows = await backups.list_backups(session, vmid)
+
+    def table() -> RenderableType:
+        from clusterd.cli.render import new_table
+
+        shown = new_table(("Backup", "left"), ("Name", "left"), ("Time", "left"), ("Size", "right"), ("On", "left"))
+        for row in rows:
+            size, nodes = (
+                "damaged" if row["bytes"] is None else format_size(row["bytes"]),
+                join_names(row["nodes"], ", "),
+            )
+            shown.add_row(row["backup"], printable(row["name"] or "-"), format_moment(row["time"]), size, nodes)
+        return shown
+
+    empty = f"There are no backups. To make one, run: clusterctl guest backup {vmid or 'ID'}"
+    ui.print_answer({"backups": rows, "warnings": ui.warnings}, lambda: table() if rows else empty)
+
+
+@command
+@argument("backup", "its name from `guest backups`")
+@new_id
+@click.option("--on", metavar="NODE", type=MEMBER, help="restore it on this node")
+@click.option("--storage", metavar="NAME", help="for its disks; default: where they were")
+@with_session
+async def restore(
+    ui: Terminal, session: Session, backup: str, new: int | None, on: str | None, storage: str | None
+) -> None:
+    """Create a guest from a backup.
+
+    The backup is verified first. No guest is overwritten. Beside its original,
+    the guest gets new MAC addresses and a new UUID.
+    """
+    result = await backups.restore(session, backup, new, on, storage)
+    print_result(ui, result, describe_start(start_command(ui, result["id"])))

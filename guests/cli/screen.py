@@ -1,0 +1,25 @@
+"""`guest screen`: prints the address of a guest's screen in the web interface."""
+
+from __future__ import annotations
+
+from clusterd.cli.access.web_link import web_origin
+from clusterd.cli.declare import command
+from clusterd.cli.terminal import Terminal
+from clusterd.client import Conflict
+from guests.admin.session import Session
+from guests.cli.runner import guest_id, with_session
+from guests.cluster.overview import consoles_of
+
+
+@command
+@guest_id
+@with_session
+async def screen(ui: Terminal, session: Session, vmid: int) -> None:
+    """Print the address of a guest's screen, for a browser.
+
+    The page is for administrators, and follows the guest when it moves.
+    """
+    if "screen" not in consoles_of(await session.read_guest(vmid)):
+        raise Conflict(f"guest {vmid} has no screen", f"run `clusterctl guest console {vmid}`")
+    url = f"{web_origin(ui, await session.cluster.status())}/guests/{vmid}/screen"
+    ui.print_answer({"id": vmid, "url": url}, lambda: url)

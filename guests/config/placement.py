@@ -1,0 +1,71 @@
+"""Reads and writes `ha/placement/VMID`, the rules for where a guest runs, and judges nodes by them. No I/O.
+
+Two guests are kept together or apart only if both files name the other guest. A guest that gets the number of a
+destroyed one therefore inherits no rule.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from guests.config.guest_file import format_keys, read_keys
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
+
+_MAX_WORDS = 1000
+
+
+class Rule(NamedTuple):
+    """The rules of one guest.
+
+    nodes, sites:    the nodes and the sites to which it is restricted. With neither, all are allowed. Nodes are given
+                     by name, because a host that is replaced, or joins a restored cluster, gets another id.
+    together, apart: the guests with which it should, and should not, share a node.
+    """
+
+    nodes: tuple[str, ...] = ()
+    sites: tuple[str, ...] = ()
+    together: tuple[int, ...] = ()
+    apart: tuple[int, ...] = ()
+
+    @property
+    def text(self) -> str:
+        return format_keys({key: " ".join(map(str, words)) for key, words in self._asdict().items() if words})
+
+    def allows(self, node: Node) -> bool:
+        return not (self.nodes or self.sites) or node["name"] in self.nodes or node.get("site") in self.sites
+
+
+def parse_rule(text: str) -> Rule:
+    """Parse a guest's file. Invalid numbers are skipped."""
+    words = {key: tuple(value.split()[:_MAX_WORDS]) for key, value in read_keys(text).items()}
+
+    def numbers(key: str) -> tuple[int, ...]:
+        return tuple(int(one) for one in words.get(key, ()) if one.isascii() and one.isdigit() and len(one) < 11)
+
+    return Rule(words.get("nodes", ()), words.get("sites", ()), numbers("together"), numbers("apart"))
+
+
+class Rules(dict[int, Rule]):
+    """Guest number -> its rules. A guest without a file has empty ones."""
+
+    def __missing__(self, vmid: int) -> Rule:
+        return Rule()
+
+    def partners(self, vmid: int, kind: str) -> list[int]:
+        """Return the guests that are kept `together` with a guest, or `apart` from it."""
+        return [one for one in getattr(self[vmid], kind) if one != vmid and vmid in getattr(self[one], kind)]
+
+    def objections(self, vmid: int, node: str, owners: Mapping[int, str]) -> Iterator[tuple[int, str]]:
+        """Yield the other guest and a sentence for each rule of together or apart that a guest breaks on a node.
+
+        owners: the node of each guest. Omit those that are about to move.
+        """
+        for other in self.partners(vmid, "together"):
+            if owners.get(other, node) != node:
+                yield other, f"guest {vmid} should be together with guest {other}, which is on {owners[other]}"
+        for other in self.partners(vmid, "apart"):
+            if owners.get(other) == node:
+                yield other, f"guest {vmid} should be apart from guest {other}, which is on {node}"

@@ -1,0 +1,111 @@
+"""Decides when a node kills its protected guests, and when other nodes may restart them.
+
+Let T be the last time at which the guest's node confirmed that it was part of a majority, or the end of planned work
+(planned_work.py) if that is later. Let P be the guest's patience: how long the guest may survive without a majority.
+
+    T            the guard (guests/fencing/guard.py) pauses the guest, and resumes it if the majority returns in time
+    T + P        the guard kills the guest
+    T + P + 5    systemd kills the guard if it hangs or its guests have not exited; this may take up to 3 s
+    T + P + 13   the fence unit has killed the guests; otherwise, it reboots the host
+    T + P + 23   the hardware watchdog has reset the host if its systemd or kernel hangs
+    T + P + 25   another node may restart the guest
+
+The other nodes can form a majority without a node only after that node's quorum lease has expired. See "A verdict is a
+lease" in docs/reference/quorum.md. They therefore start counting when they have a majority without the guest's node.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+from enum import Enum
+
+from guests.config.protection import Protection
+from guests.core.planned_work import PlannedWork
+
+MARGIN = 25.0
+"""Seconds between the time at which a guest is killed and its earliest restart on another node."""
+MAX_WATCHDOG = 10
+"""The longest timeout of the hardware watchdog, in seconds, for which MARGIN suffices."""
+
+
+class Action(Enum):
+    RUN = "run"
+    PAUSE = "pause"
+    KILL = "kill"
+
+
+class Isolation:
+    """Tracks how long this node has been without a majority."""
+
+    def __init__(self, now: float) -> None:
+        self._confirmed = now  # the time of the last request whose answer was a majority
+        self._since = self._now = now
+        self._majority = False
+
+    def on_answer(self, asked: float, now: float, majority: bool) -> None:
+        """Record the result of a quorum query that was sent at `asked`. Without an answer, `majority` is False.
+
+        All time since the last confirmed majority counts as isolation, even if the guard was not running.
+        """
+        self._since, self._now, self._majority = self._confirmed, now, majority
+        if majority:
+            self._confirmed = asked
+
+    def judge(self, patience: float, relaxed_until: float = 0.0) -> Action:
+        """Decide whether a guest runs, pauses or is killed, based on the last quorum query.
+
+        patience:      how many seconds this node may be without a majority before the guest is killed.
+        relaxed_until: the time until which the guest needs no majority, because of planned work.
+        """
+        if self._now - max(self._since, relaxed_until) >= patience:
+            return Action.KILL
+        return Action.RUN if self._majority or self._now < relaxed_until else Action.PAUSE
+
+
+class Absences:
+    """Tracks how long each other node has been absent, and since when the marks of their guests are known.
+
+    The count of an absence restarts whenever this node is not part of a majority.
+    """
+
+    def __init__(self) -> None:
+        self._since = math.inf
+        self._ring: str | None = None
+        self._members: frozenset[int] = frozenset()
+        self._left: dict[int, float] = {}
+        self._marks: dict[int, tuple[int, float]] = {}  # guest -> the revision of its mark, and when it was first seen
+
+    def on_verdict(self, now: float, ring: str | None, members: Collection[int], majority: bool) -> None:
+        """Record a quorum verdict. Call this for every verdict, in order. If any were missed, call `reset`."""
+        self._left |= dict.fromkeys(self._members - set(members), now)
+        self._ring, self._members = ring, frozenset(members)
+        self._since = min(self._since, now) if majority else math.inf
+
+    def reset(self) -> None:
+        self._since = math.inf
+
+    def on_protection(self, vmid: int, protection: Protection, now: float) -> None:
+        """Record a guest's protection after reading it. Its owner has started to count a mark before `now`."""
+        if not protection.relaxed:
+            self._marks.pop(vmid, None)
+        elif vmid not in self._marks or self._marks[vmid][0] != protection.revision:
+            self._marks[vmid] = protection.revision, now
+
+    def remaining(self, vmid: int, protection: Protection, planned: PlannedWork, now: float, ring: str | None) -> float:
+        """Return the seconds left until a guest may be restarted on another node, or a negative number once it may.
+
+        The result is infinity unless the node that has promised to kill the guest is absent.
+
+        protection: the last one that `on_protection` has recorded for this guest.
+        now:        a time before the caller has read the protection. For a takeover, that read must be linearizable.
+        ring:       the current ring id, or None without a majority. The caller must query it after that read.
+        """
+        node = protection.node
+        if not node or node in self._members or ring is None or ring != self._ring:
+            return math.inf
+        start = max(self._since, self._left.get(node, -math.inf))
+        start = max(start, planned.suspended_until(node))
+        if protection.relaxed:
+            start = max(start, self._marks[vmid][1] + protection.relaxed)
+        return start + protection.patience + MARGIN - now

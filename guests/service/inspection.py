@@ -1,0 +1,299 @@
+"""Compares, again and again, what is promised about the guests with what is true on this node.
+
+Each node checks whether it could run the guests of other nodes, and publishes why not. From these reports, a guest's
+own node learns if nobody could take over. It also watches its running guests, and repairs their network.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections.abc import AsyncIterator, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from clusterd.client import ClientError, ConfigRefused
+from clusterd.paths import HA_FOLDER, REPLICATION_JOBS, STORAGES
+from clusterd.text import format_size, join_first, label_list
+from guests.cluster import tree
+from guests.cluster.overview import find_other_manager, read_reports
+from guests.cluster.reports import Report, Trouble
+from guests.cluster.tree import Guest
+from guests.config import jobs
+from guests.config.editing import find_pending
+from guests.config.guest_file import is_set
+from guests.config.machine import Machine, parse_machine
+from guests.config.placement import Rules
+from guests.config.storage import Storages
+from guests.core.duties import find_crowded_out
+from guests.qemu import agent, quiescing
+from guests.qemu.instance import Instance
+from guests.qemu.tap import Port, attach_tap, read_ports
+from guests.service.arrival import check_machine
+from guests.service.changed_blocks import tracked_keys
+from guests.service.guarding import check_fencing, find_cached_disks
+from guests.service.host import Host, as_client_error
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Node
+
+INTERVAL = 5.0
+RECHECK = 60.0
+"""Seconds after which this node checks again whether it could run a guest whose file has not changed."""
+BOOT_TIME = 90.0
+"""Seconds within which a guest should show that it has found a system to boot."""
+_BOOT_READS, _BOOT_PACKETS = 2 << 20, 64 << 10  # bytes between two checks; a firmware that finds nothing stays below
+_PROXMOX_RESOURCES = f"{HA_FOLDER}/resources.cfg"
+
+
+@dataclass(frozen=True, slots=True)
+class _Facts:
+    """This node's view of the cluster in one round.
+
+    holders: guest number -> the nodes to which its local disks are replicated.
+    away:    the nodes that are offline, or receive no guests.
+    silent:  those that are online, but do not report.
+    """
+
+    me: Node
+    guests: list[Guest]
+    owners: dict[int, str]
+    protected: set[int]
+    holders: dict[int, set[str]]
+    rules: Rules
+    storages: Storages
+    storage_revision: int
+    reports: dict[str, Report]
+    away: set[str]
+    silent: set[str]
+
+
+class Inspector:
+    """Keeps `Host.unable`, `Host.pending` and the findings about guests up to date."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._verdicts: dict[int, tuple[object, float, str]] = {}  # with what they were based on, and until when
+        self._usage: dict[Instance, tuple[int, int]] = {}  # bytes read from disks, and sent to the network
+
+    async def run(self) -> None:
+        """Inspect until the task is cancelled. This has its own task, because storage access may hang."""
+        while True:
+            with suppress(ClientError):
+                if not await find_other_manager(self._host.cluster):
+                    await self._round(await self._read_facts())
+            await asyncio.sleep(INTERVAL)
+
+    async def follow_addresses(self) -> None:
+        """Ask the agents of the running guests for their addresses, until the task is cancelled."""
+        host = self._host
+        while True:
+            for vmid, instance in list(host.instances.items()):
+                if vmid not in host.activities and (instance.folder / "agent").exists():
+                    instance.addresses = await asyncio.to_thread(agent.read_addresses, instance.folder)
+            await asyncio.sleep(2 * INTERVAL)
+
+    async def _read_facts(self) -> _Facts:
+        cluster = self._host.cluster
+        nodes, owners = (await cluster.nodes())["nodes"], await tree.read_owners(cluster)
+        me, files = await tree.require_node(cluster), await tree.read_files(cluster, [STORAGES, REPLICATION_JOBS])
+        protected, holders = set(await tree.read_protections(cluster)), dict[int, set[str]]()
+        for job in jobs.read_jobs(files[REPLICATION_JOBS].text):
+            holders.setdefault(job.vmid, set()).add(job.target)
+        wanted = {
+            vmid: node for vmid, node in owners.items() if node == me["name"] or vmid in protected or vmid in holders
+        }
+        reports = await read_reports(cluster)
+        return _Facts(
+            me,
+            await tree.read_guests(cluster, wanted),
+            owners,
+            protected,
+            holders,
+            await tree.read_rules(cluster),
+            Storages(files[STORAGES].text, me["name"]),
+            files[STORAGES].revision,
+            reports,
+            {node["name"] for node in nodes if not node["online"]} | await tree.read_closed(cluster),
+            {node["name"] for node in nodes if node["online"] and node["name"] not in reports},
+        )
+
+    async def _round(self, facts: _Facts) -> None:
+        host, me = self._host, facts.me["name"]
+        own = [guest for guest in facts.guests if guest.node == me]
+        unable = {guest.vmid: await self._judge(facts, guest) for guest in facts.guests if guest.node != me}
+        unable |= {vmid: "a rule forbids it" for vmid, rule in facts.rules.items() if not rule.allows(facts.me)}
+        self._verdicts = {vmid: verdict for vmid, verdict in self._verdicts.items() if vmid in unable}
+        running = {guest: instance for guest in own if (instance := host.running(guest.vmid))}
+        pending = {guest.vmid: find_pending(instance.text, guest.text) for guest, instance in running.items()}
+        found = [trouble for guest in own for trouble in _check_promises(facts, guest, guest in running)]
+        warned = {trouble.guest for trouble in found if trouble.code == "guest_no_standby"}
+        found += _check_memory(facts, [guest for guest in running if guest.vmid not in warned])
+        found += [trouble async for trouble in self._check_running({guest.vmid: it for guest, it in running.items()})]
+        listed = re.findall(r"^vm: *(\d{1,9})\s*$", (await tree.read_file(host.cluster, _PROXMOX_RESOURCES)).text, re.M)
+        if ignored := sorted({guest.vmid for guest in own} & set(map(int, listed)) - facts.protected):
+            text = f"{_PROXMOX_RESOURCES} has no effect: nothing restarts {label_list('guest', ignored)} if {me} fails"
+            fix = f"clusterctl guest protect {ignored[0]}, or remove it there"
+            found.append(Trouble("warning", text, fix, code="guest_ha_ignored"))
+        for name in host.storage_work.list_hanging():
+            text, fix = f"storage {name} does not answer on {me}", f"Check its server, or its disks on {me}"
+            found.append(Trouble("error", text, fix, code="storage_hangs"))
+        unable = {vmid: reason for vmid, reason in unable.items() if reason}
+        if (unable, pending) != (host.unable, host.pending):
+            host.unable, host.pending = unable, pending
+            host.changed.set()
+        host.set_findings("inspection", found)
+
+    async def _judge(self, facts: _Facts, guest: Guest) -> str:
+        """Return why this node could not run another node's guest, or ""."""
+        basis, is_protected = (guest.text, facts.storage_revision), guest.vmid in facts.protected
+        known = self._verdicts.get(guest.vmid)
+        if known is None or known[0] != (basis, is_protected) or time.monotonic() > known[1]:
+            try:
+                host, machine = self._host, parse_machine(guest.vmid, guest.text)
+                for disk in machine.disks:
+                    for volume in facts.storages.volumes([disk]).values():
+                        is_written = volume.storage.kind == "dir" and not disk.read_only
+                        check = host.volumes.check_writable if is_written else host.volumes.check_storage
+                        await host.storage_work.ask(volume.storage, partial(check, volume.storage))
+                await asyncio.to_thread(check_machine, host, machine, facts.storages)
+                if is_protected:
+                    await check_fencing(self._host)
+                reason = ""
+            except (ClientError, OSError) as error:
+                reason = as_client_error(error).message
+            known = self._verdicts[guest.vmid] = (basis, is_protected), time.monotonic() + RECHECK, reason
+        return known[2]
+
+    async def _check_running(self, instances: dict[int, Instance]) -> AsyncIterator[Trouble]:
+        host, ports = self._host, None
+        self._usage = {instance: usage for instance, usage in self._usage.items() if instance in instances.values()}
+        for vmid, instance in instances.items():
+            with suppress(ClientError, OSError):  # QEMU has ended, or hangs
+                machine = parse_machine(vmid, instance.text)
+                ports = await asyncio.to_thread(read_ports) if ports is None and machine.cards else ports
+                taps = {card: instance.taps.get(card.key, f"tap{vmid}i{card.index}") for card in machine.cards}
+                own = {card: port for card, name in taps.items() if (port := (ports or {}).get(name))}
+                for card in (card for card, port in own.items() if port.bridge != card.bridge):
+                    try:
+                        await asyncio.to_thread(attach_tap, taps[card], card)
+                        host.note(vmid, f"{card.key} had lost the bridge {card.bridge}, and is connected again")
+                    except ClientError as error:
+                        text, fix = f"guest {vmid} has lost its network: {error.message}", f"ifup {card.bridge}"
+                        yield Trouble("error", text, fix, code="guest_without_network", guest=vmid)
+                if instance.has_lost_tpm():
+                    text = f"guest {vmid} has lost its TPM: it cannot move, and a reboot would switch it off"
+                    fix = f"clusterctl guest shutdown {vmid} && clusterctl guest start {vmid}"
+                    yield Trouble("error", text, fix, code="guest_without_tpm", guest=vmid)
+                if instance.holding.locked() or instance.process.is_paused():
+                    continue
+                async with instance.holding:  # also during an operation: a copy may go on for hours after its freeze
+                    is_released = await asyncio.to_thread(quiescing.release, instance.folder)
+                if not is_released:
+                    text = f"guest {vmid} may still be frozen for a copy: its agent does not answer"
+                    yield Trouble("error", text, f"clusterctl guest reset {vmid}", code="guest_frozen", guest=vmid)
+                if vmid in host.activities:
+                    continue
+                if instance.status == "suspended":
+                    text, fix = f"guest {vmid} has suspended itself", f"clusterctl guest start {vmid}"
+                    yield Trouble("warning", text, fix, code="guest_suspended", guest=vmid)
+                elif instance.status == "running" and not await self._has_booted(instance, machine, list(own.values())):
+                    text = f"guest {vmid} has not booted: it reads almost nothing from its disks"
+                    fix = f"clusterctl guest {'screen' if machine.display else 'console'} {vmid}"
+                    yield Trouble("warning", text, fix, code="guest_not_booted", guest=vmid)
+
+    async def _has_booted(self, instance: Instance, machine: Machine, ports: list[Port]) -> bool:
+        """Return False if a guest has not done more than a firmware does, although it has had the time.
+
+        A firmware that finds no system tries again and again, so its totals grow, but slowly.
+        """
+        mark = instance.folder / "booted"
+        if instance.is_incoming or mark.exists():
+            return True
+        keys = tracked_keys(disk.key for disk in machine.disks)
+        disks = [one["stats"] for one in await instance.execute("query-blockstats") if one.get("node-name") in keys]
+        usage = sum(one["rd_bytes"] for one in disks), sum(port.received for port in ports)
+        before, self._usage[instance] = self._usage.get(instance, (0, 0)), usage
+        is_busy = usage[0] - before[0] > _BOOT_READS or usage[1] - before[1] > _BOOT_PACKETS
+        if is_busy or any(one["wr_bytes"] for one in disks):
+            mark.touch()
+        return mark.exists() or time.time() < instance.since + BOOT_TIME
+
+
+def _check_promises(facts: _Facts, guest: Guest, is_running: bool) -> Iterator[Trouble]:
+    """Yield the problems of one of this node's guests with its file, its rules and its standby nodes."""
+    vmid, me = guest.vmid, guest.node
+    if not facts.rules[vmid].allows(facts.me):
+        text, fix = f"guest {vmid} is on {me}, which its rule forbids", f"See: clusterctl guest rule {vmid}"
+        yield Trouble("warning", text, fix, code="guest_rule_broken", guest=vmid)
+    for other, text in facts.rules.objections(vmid, me, facts.owners):
+        if vmid < other and not (facts.away or facts.silent):  # otherwise, there may be no better place
+            fix = f"Move one of them: clusterctl guest migrate {vmid} NODE --online"
+            yield Trouble("warning", text, fix, code="guest_rule_broken", guest=vmid)
+    is_promised = vmid in facts.protected or vmid in facts.holders
+    if not (is_promised or is_running or is_set(guest.keys, "onboot")):
+        return
+    try:
+        machine = parse_machine(vmid, guest.text)
+        reason = _find_no_standby(facts, guest, machine) if is_promised else ""
+    except ConfigRefused as error:
+        text, fix = f"guest {vmid} could not be started again: {error.message}", f"clusterctl fs edit {guest.path}"
+        yield Trouble("error" if is_promised else "warning", text, fix, code="guest_file_invalid", guest=vmid)
+        return
+    if reason:
+        text = f"guest {vmid} could not be started elsewhere if {me} failed: {reason}"
+        yield Trouble("warning", text, f"clusterctl guest status {vmid}", code="guest_no_standby", guest=vmid)
+
+
+def _find_no_standby(facts: _Facts, guest: Guest, machine: Machine) -> str:
+    """Return why no other node could take a guest over, or "". Nodes that are away have problems of their own."""
+    vmid, storages = guest.vmid, facts.storages
+    if vmid in facts.protected and (cached := find_cached_disks(machine, storages.volumes(machine.disks))):
+        return f"it is protected, so {cached[0]}"
+    if (local := storages.local_volumes(machine.disks)) and not _list_standbys(facts, guest, machine):
+        return f"{next(iter(local))} is neither on a shared storage nor replicated"
+    reasons = []
+    for name, reason in _list_standbys(facts, guest, machine).items():
+        if name in facts.away or not (reason or facts.reports[name].memory < machine.memory):
+            return ""
+        reason = reason or f"only {format_size(facts.reports[name].memory << 20)} of memory are free"
+        reasons.append(f"{name}: {reason}")
+    return "; ".join(reasons[:3])
+
+
+def _list_standbys(facts: _Facts, guest: Guest, machine: Machine) -> dict[str, str]:
+    """Return each other node that has a guest's disks, and why it could not run the guest even with enough memory."""
+    names, storages = {*facts.reports, *facts.away, *facts.silent} - {guest.node}, facts.storages
+    if storages.local_volumes(machine.disks):
+        names &= facts.holders.get(guest.vmid, set())
+    is_new = machine.has_new_devices or any(volume.base for volume in storages.volumes(machine.disks).values())
+
+    def judge(name: str) -> str:
+        if name in facts.away:
+            return "it is away"
+        if (report := facts.reports.get(name)) is None:
+            return "clusterd-guests is not running"
+        is_old = is_new and report.level == 1
+        return report.unable.get(guest.vmid, "its version of clusterd lacks the guest's hardware" if is_old else "")
+
+    return {name: judge(name) for name in sorted(names)}
+
+
+def _check_memory(facts: _Facts, running: list[Guest]) -> Iterator[Trouble]:
+    """Yield a problem if the other nodes lack the memory for all of these guests that are protected or replicated."""
+    needs: dict[int, tuple[int, list[str]]] = {}
+    for guest in (guest for guest in running if guest.vmid in facts.protected or guest.vmid in facts.holders):
+        with suppress(ConfigRefused):  # it has a problem of its own
+            machine = parse_machine(guest.vmid, guest.text)
+            if able := [name for name, reason in _list_standbys(facts, guest, machine).items() if not reason]:
+                needs[guest.vmid] = machine.memory, able
+    free = {name: facts.reports[name].memory for _, able in needs.values() for name in able}
+    if at_risk := find_crowded_out(needs, free):
+        total = format_size(sum(size for size, _ in needs.values()) << 20)
+        left = join_first([f"{name} has {format_size(size << 20)} free" for name, size in sorted(free.items())])
+        text = f"if {facts.me['name']} failed, no memory might be left for {label_list('guest', at_risk)}"
+        text += f": its protected and replicated guests need {total} together, and {left}"
+        yield Trouble("warning", text, "Stop guests on those nodes, or protect fewer", code="guest_no_standby")
