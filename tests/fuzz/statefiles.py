@@ -93,7 +93,9 @@ def _promised_file(folder: Path, raw: bytes) -> None:
             found = prepared.decode(data)
         except WireError:
             return
-        assert data.startswith(found.encode())  # a later version may have added fields
+        # A later version may have added fields, and causes of a timeout, which this one reads as "none".
+        assert data.startswith(prepared.PreparedChanges(found.since, found._held).encode())
+        assert prepared.decode(found.encode()).timeouts == found.timeouts
 
 
 def _ringseq_file(folder: Path, raw: bytes) -> None:
