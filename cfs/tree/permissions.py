@@ -36,10 +36,11 @@ class Caller(Flag):
     CHANGES_ORDINARY = 4
     OWNS = 8
 
+    # These are numbers because mypyc reads the names of other members as 0 here.
     OTHER = 0  # sees only names
-    PROXY = VIEWER | READS_KEYS  # Proxmox VE's web server
-    GROUP = VIEWER | CHANGES_ORDINARY  # a member of the configured group
-    ADMIN = PROXY | GROUP | OWNS  # root, the daemon's user, or an administrator of the web interface
+    PROXY = 1 | 2  # Proxmox VE's web server
+    GROUP = 1 | 4  # a member of the configured group
+    ADMIN = 1 | 2 | 4 | 8  # root, the daemon's user, or an administrator of the web interface
 
 
 def is_private(path: str) -> bool:

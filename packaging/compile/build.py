@@ -19,6 +19,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from compile.constants import find_differences
 from compile.rewrite import ReplacedMethods, rewrite_source
 
 FLAGS = ("-O1", "-fPIC", "-fvisibility=hidden", "-fwrapv", "-DNDEBUG", "-w")
@@ -40,13 +41,16 @@ def compile_copy(
 
     files, compiled: names relative to `root`.
     tapped:          see `rewrite_source`.
-    Raises SystemExit if mypyc or the C compiler reports an error. The files created so far are kept.
+    Raises SystemExit if mypyc or the C compiler reports an error, or if a compiled constant differs from its source.
+    The files created so far are kept.
     """
     made = translate(root, folder, files, compiled, tapped)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         for extension in made:
             _link(extension, list(pool.map(partial(_compile, include=extension.include_dirs), extension.sources)))
     shutil.rmtree("build")
+    if differences := find_differences(root, folder, compiled):
+        raise SystemExit("\n".join(["the compiler has changed constants; write their values out:", *differences]))
 
 
 def translate(

@@ -23,7 +23,7 @@ from tempfile import mkdtemp
 from compile.build import compiler_command
 
 ROOT = Path(__file__).resolve().parents[2]
-BUILT_BY = tuple(f"packaging/compile/{name}.py" for name in ("build", "cores", "lookups", "rewrite"))
+BUILT_BY = tuple(f"packaging/compile/{name}.py" for name in ("build", "constants", "cores", "lookups", "rewrite"))
 KEPT = 3  # maximum number of copies; the most recently used ones are kept
 LOCK = "lock"
 MAKING = "making-"
