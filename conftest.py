@@ -15,6 +15,8 @@ from hypothesis import HealthCheck, settings
 
 from tests.sim.stories.counts import Counts
 
+_HANDLED = signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGCONT, signal.SIGPIPE
+
 settings.register_profile("seeded", deadline=None, database=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("steady", settings.get_profile("seeded"), derandomize=True)
 settings.register_profile("long", settings.get_profile("seeded"), max_examples=10_000, print_blob=True)
@@ -45,8 +47,11 @@ def pytest_collection_finish() -> None:
 
 
 @pytest.fixture(autouse=True)
-def _keep_exception_hooks() -> Iterator[None]:
-    """Restore pytest's hooks after a test that has run a service's `main`, which replaces them."""
-    before = sys.excepthook, sys.unraisablehook, threading.excepthook
+def _keep_hooks_and_handlers() -> Iterator[None]:
+    """Restore the exception hooks and signal handlers after a test that has run a service, which replaces them."""
+    hooks = sys.excepthook, sys.unraisablehook, threading.excepthook
+    handlers = {number: signal.getsignal(number) for number in _HANDLED}
     yield
-    sys.excepthook, sys.unraisablehook, threading.excepthook = before
+    sys.excepthook, sys.unraisablehook, threading.excepthook = hooks
+    for number, handler in handlers.items():
+        signal.signal(number, handler)

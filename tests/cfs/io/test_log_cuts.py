@@ -22,7 +22,7 @@ import pytest
 from cfs.io import logfile
 from cfs.io.logfile import HEAD_BYTES
 from cfs.io.store import Store
-from cfs.log.disk_requests import AppendLog, MarkCommit, ReplaceStore, StoreHealth, StoreImage
+from cfs.log.disk_requests import AppendLog, MarkCommit, ProbeDisk, ReplaceStore, StoreHealth, StoreImage
 from cfs.log.records import START, EpochKind, EpochRecord, Lineage, LogRecord, RecordKind, VoterSet
 from cfs.tree.entries import StateImage
 from tests.cfs.building import EPOCH, put, records
@@ -68,8 +68,8 @@ def create_store(root: Path, groups: list[int], size: int, clean: bool, zeros: b
         log += made
         ends.append(_end(root, log))
     if not clean:
-        # The store's thread may be replacing the marker, and then renames this file during the copy.
-        shutil.copytree(root, root.with_name("killed"), ignore=shutil.ignore_patterns("MARKER.new"))
+        disk.execute(ProbeDisk(next(RECEIPTS)))  # the store's thread replaces the marker after it has answered
+        shutil.copytree(root, root.with_name("killed"))
         disk.close()
         shutil.rmtree(root)
         root.with_name("killed").rename(root)

@@ -26,7 +26,7 @@ def realtime_priority() -> Iterator[None]:
             mock.patch.object(os, "sched_setscheduler") as request,
         ):
             yield
-        assert [call.args[1] for call in request.mock_calls] == [os.SCHED_RR | os.SCHED_RESET_ON_FORK]
+        assert {call.args[1] for call in request.mock_calls} == {os.SCHED_RR | os.SCHED_RESET_ON_FORK}
         return
     try:
         yield

@@ -124,14 +124,13 @@ def test_a_recycled_pid_is_never_signalled(make: Make):
         stranger.kill()
 
 
-def test_a_dead_keeper_leaves_the_exit_unknown(make: Make):
+def test_a_dead_keeper_leaves_the_exit_unknown(make: Make, monkeypatch: pytest.MonkeyPatch):
     """If the keeper is gone, as after a reboot, the exit status is reported as unknown at once."""
     lab = make("exec sleep 60")
     actions.kill(lab, [1])
     layout.write_json(f"{lab.node_dir(1)}/run.json", {"pid": 999_999_999, "start": 1, "keeper": 999_999_999})
-    began = time.monotonic()
+    monkeypatch.setattr(process.Deadline, "sleep", lambda *_: pytest.fail("it waits for the keeper"))
     assert read_state(lab) == process.ProcessState("failed", None, None)
-    assert time.monotonic() - began < 0.5
 
 
 def test_down_kills_a_daemon_that_ignores_sigterm(make: Make, monkeypatch: pytest.MonkeyPatch):
