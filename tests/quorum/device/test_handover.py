@@ -150,6 +150,15 @@ def test_only_a_later_ring_of_its_members_ends_a_vote_early(
     assert granted.blocked_until(ring(seq, 2), members, now=0.0) == (5.0 if is_blocked else None)
 
 
+@pytest.mark.parametrize("ends", [(5.0, 9.0), (9.0, 5.0)])
+def test_another_ring_waits_for_the_last_holder_of_the_vote(ends: tuple[float, float]) -> None:
+    granted = GrantedVote()
+    granted.give(ring(8), (1, 2))
+    for node, until in enumerate(ends, 1):
+        granted.deliver(node, until)
+    assert [granted.blocked_until(ring(12, 3), {3}, now) for now in (0.0, 6.0, 9.0)] == [9.0, 9.0, None]
+
+
 def test_messages_of_a_node_without_the_vote_do_not_prolong_it() -> None:
     granted = GrantedVote()
     granted.give(ring(8), (1, 2))
