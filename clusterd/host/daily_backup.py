@@ -13,8 +13,6 @@ from typing import NamedTuple
 TIMER = Path("/etc/systemd/system/timers.target.wants/clusterd-backup.timer")
 RESULT = Path("/var/lib/clusterd-backup/result")
 FOLDER = Path("/var/backups/clusterd")
-UPDATED = Path("/var/lib/clusterd-backup/updated")
-"""The package creates this file when it replaces version 0.3, whose backups contain keys."""
 MAX_AGE = 2 * 86400.0
 """Seconds after which a daily backup is overdue."""
 

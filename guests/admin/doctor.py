@@ -1,4 +1,4 @@
-"""Adds checks to `doctor` for setups that worked up to version 0.3 but no longer do. Each returns None if it passes."""
+"""Adds checks to `doctor` for links and images that guests may not use. Each returns None if it passes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from guests.admin.storage import find_links
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.machine import parse_machine
 from guests.config.storage import Storages, Volume
-from guests.qemu.paths import HostPaths, read_record
+from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Volumes
 
 
@@ -53,24 +53,7 @@ def volumes(facts: NodeFacts) -> Result | None:
     return problem(printable(text), "While the guest is off, replace that file with a complete copy of the disk")
 
 
-def limits(facts: NodeFacts) -> Result | None:
-    """Name the guests whose QEMU was started by version 0.3, which did not record the sizes of their disks."""
-    paths, old = HostPaths(), []
-    with suppress(OSError):  # only root can see them
-        for vmid in sorted(_read_owners(facts)):
-            launch = read_record(paths.run / str(vmid) / "launch")
-            if launch and "sizes" not in launch and paths.process(str(vmid)):
-                old.append(vmid)
-    if not old:
-        return None
-    text = f"no limits for memory and files on {label_list('guest', old)}, started by version 0.3"
-    advice = (
-        f"Migrate to an updated node, or run: clusterctl guest shutdown {old[0]} && clusterctl guest start {old[0]}"
-    )
-    return warning(text, advice)
-
-
-CHECKS = (("storage links", links), ("volumes", volumes), ("guest limits", limits))
+CHECKS = (("storage links", links), ("volumes", volumes))
 
 
 def _find_refusal(here: Volumes, volume: Volume) -> str:

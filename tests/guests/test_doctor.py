@@ -1,19 +1,17 @@
-"""`doctor` finds the guests that an update from version 0.3 affects."""
+"""`doctor` finds the links and images that guests may not use."""
 
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from clusterd.host.process_stat import read_stat
 from guests.admin import doctor
 from guests.qemu import allowed, paths
-from guests.qemu.paths import HostPaths, write_record
+from guests.qemu.paths import HostPaths
 from tests.clusterd.admin.doctor.rows import shown
 
 
@@ -26,8 +24,6 @@ def facts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     for folder in ("disks/images/100", "run/100"):
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "disks/images/100/a.qcow2").touch()
-    write_record(tmp_path / "run/100/process", [os.getpid(), read_stat(os.getpid()).start])
-    write_record(tmp_path / "run/100/launch", {"text": "", "sizes": {}})
     files = {
         "storage.cfg": f"dir: disks\n\tpath {tmp_path}/disks\n",
         "nodes/n1/qemu-server/100.conf": "virtio0: disks:100/a.qcow2\n",
@@ -71,10 +67,3 @@ def test_a_link_is_reported_once(facts: Any, tmp_path: Path, path: str, check: s
 def test_an_image_with_a_backing_file_is_reported(facts: Any, tmp_path: Path) -> None:
     (tmp_path / "disks/images/100/a.qcow2").write_bytes(b"QFI\xfb" + (3).to_bytes(4) + (512).to_bytes(8))
     assert "refers to another file" in find(facts)["volumes"]
-
-
-def test_a_guest_of_the_old_version_is_reported_while_it_runs(facts: Any, tmp_path: Path) -> None:
-    write_record(tmp_path / "run/100/launch", {"text": ""})
-    assert "guest shutdown 100" in find(facts)["guest limits"]
-    write_record(tmp_path / "run/100/process", [os.getpid(), 0])
-    assert find(facts) == {}

@@ -13,12 +13,10 @@ from clusterd.admin.doctor import (
     configuration,
     daemon,
     disk,
-    group,
     network,
     password,
     services,
     ssh,
-    update,
 )
 from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.admin.doctor.result import Passed, Result, problem
@@ -35,7 +33,6 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("daemon", daemon.running),
     ("quorum", daemon.quorum),
     ("versions", daemon.versions),
-    ("old nodes", update.old_nodes),
     ("files", services.mount),
     ("web service", services.web),
     ("configuration", configuration.file),
@@ -44,8 +41,6 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("certificates", certificates.certificates),
     ("trust store", certificates.trust_store),
     ("password", password.join_password),
-    ("group", group.rights),
-    ("uidgid", update.corosync_users),
     ("root keys", ssh.root_keys),
     ("host name", configuration.host_name),
     ("addresses", configuration.addresses),
@@ -55,7 +50,6 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("links", network.shared_interfaces),
     ("clocks", network.clocks),
     ("arbiter", arbiter.arbiter),
-    ("heuristics", update.heuristics),
     ("scheduling", daemon.realtime),
     ("memory", daemon.memory),
     ("store", disk.store),
@@ -63,7 +57,6 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("disk space", disk.space),
     ("programs", services.programs),
     ("backup", services.backup),
-    ("old backups", update.old_backups),
     ("set aside", disk.quarantine),
 )
 """The checks in output order, each with its name in `--json`. Those of other packages follow."""

@@ -56,8 +56,7 @@ def test_every_check_reports_on_an_empty_host(
     monkeypatch.setattr("clusterd.admin.doctor.node_facts.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
-    only_if_found = "old nodes", "trust store", "group", "uidgid", "heuristics", "old backups"
-    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS if name not in only_if_found]
+    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS if name != "trust store"]
     assert all(
         set(row) == {"name", "state", "message", "advice", "code", "since", "skipped"} for row in run.json["checks"]
     )
@@ -66,7 +65,8 @@ def test_every_check_reports_on_an_empty_host(
     text = ctl("doctor")
     assert (text.status, text.err) == (1, "")
     assert max(map(len, text.out.splitlines())) <= 80
-    assert len([line for line in text.out.splitlines() if line.startswith("-")]) == 2  # one row for each reason
+    reasons = {row["skipped"] for row in run.json["checks"] if row["state"] is None}  # more without root
+    assert 2 <= len(reasons) == len([line for line in text.out.splitlines() if line.startswith("-")])
 
 
 def test_hanging_disk_does_not_block_other_checks(ctl: Ctl, monkeypatch: pytest.MonkeyPatch):
