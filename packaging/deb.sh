@@ -18,6 +18,16 @@ fail() {
     exit 1
 }
 
+# For apt, 0.4.0~~dev0~deb12 comes before 0.4.0~deb12.
+package_version() { # package_version RELEASE
+    echo "$(sed -n 's/\.dev/~~dev/; s/^version = "\(.*\)"/\1/p' pyproject.toml)~deb$1"
+}
+
+if [ "${1:-}" = --version ]; then # for the tests
+    package_version "$2"
+    exit
+fi
+
 [ "$(id -u)" = 0 ] || fail "only root can create a chroot: sudo make deb"
 command -v mmdebstrap >/dev/null || fail "mmdebstrap is missing: apt install mmdebstrap"
 
@@ -52,7 +62,7 @@ build() { # build RELEASE
     mkdir -p "$source/.native" "$source/build/python" "$cache/debian-$1"/native "$cache/debian-$1"/python
     cp -r guests clusterd cfs quorum transport systemd packaging README.md docs/reference/release-notes.md pyproject.toml setup.py "$source"
     mv "$source/packaging/debian" "$source/debian"
-    version=$(sed -n 's/^version = "\(.*\)"/\1/p' pyproject.toml)~deb$1
+    version=$(package_version "$1")
     cat >"$source/debian/changelog" <<CHANGELOG
 clusterd ($version) unstable; urgency=medium
 

@@ -243,6 +243,8 @@ class UpdateReport:
         return join_names([self._names[node] for node in nodes])
 
 
-def _order(version: str) -> tuple[list[int], str]:
-    """Return a sort key for a version number. Any text is accepted, because versions come from other nodes."""
-    return [int(number) for number in re.findall(r"\d{1,9}", version)], version
+def _order(version: str) -> tuple[list[int], bool, list[int], str]:
+    """Return a sort key by which 0.4.0.dev0 comes before 0.4.0. Any text is accepted, as it comes from other nodes."""
+    release, dev, count = version.partition(".dev")
+    first, second = ([int(number) for number in re.findall(r"\d{1,9}", part)] for part in (release, count))
+    return first, not dev, second, version

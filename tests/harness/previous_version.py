@@ -21,8 +21,8 @@ from clusterd.lab import layout, waiting
 from tests.harness.cluster import Cluster, deadline, no_progress
 from tests.harness.processes import ROOT
 
-COMMIT = "2fba3b2644a8ba454c577e5f497f28854a4954b1"
-"""The last released version, with which this one must be compatible. Update it at each release."""
+COMMIT = "c2818f599fa082708ef5db080a974ecbe68bd94d"
+"""The last build of version 0.3.0, with which this one must be compatible. Update it at each release."""
 
 FORMER_LEVEL = 3
 """The highest store level that it supports."""
@@ -114,9 +114,10 @@ class OtherVersion:
 def _keep_entry_points(directory: Path) -> None:
     """Let other sources find the entry points that they declare, instead of those of this interpreter's project."""
     groups = tomllib.loads((directory / "pyproject.toml").read_text())["project"]["entry-points"]
-    declared = {(group, name): reference for group, entries in groups.items() for name, reference in entries.items()}
-    with (directory / "clusterd" / "host" / "extensions.py").open("a") as file:
-        file.write(f"\n\ndef _read_all():\n    return {declared!r}\n")
+    sections = ([f"[{group}]", *map(" = ".join, entries.items())] for group, entries in groups.items())
+    (metadata := directory / "clusterd-0.dist-info").mkdir()  # the first project of a name hides the others
+    (metadata / "METADATA").write_text("Name: clusterd\nVersion: 0\n")
+    (metadata / "entry_points.txt").write_text("".join(f"{line}\n" for lines in sections for line in lines))
 
 
 def replace_line(file: Path, start: str, value: str) -> None:

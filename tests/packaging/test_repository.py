@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from clusterd import __version__
 from compile.copies import ROOT
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("apt-ftparchive", "gpg", "dpkg-deb")]
@@ -68,3 +69,10 @@ def test_apt_accepts_the_repository(tmp_path: Path) -> None:
     publish(tmp_path)
     assert (find_version(tmp_path, "12"), find_version(tmp_path, "13")) == ("1.1~deb12", "1.0~deb13")
     assert (tmp_path / "repository/clusterd.gpg").read_bytes() == key
+
+
+def test_apt_sorts_a_development_version_before_its_release() -> None:
+    ours = subprocess.check_output([ROOT / "packaging/deb.sh", "--version", "12"], text=True).strip()
+    release, dev, _ = __version__.partition(".dev")
+    for comparison in (("0.3.0~deb13", "lt", ours), (ours, "lt" if dev else "eq", f"{release}~deb12")):
+        subprocess.run(["dpkg", "--compare-versions", *comparison], check=True)

@@ -75,6 +75,15 @@ def test_the_next_node_is_one_that_the_others_can_spare(
     assert (answer["next"]["id"], answer["next"]["wait_for"]) == (following, wait)
 
 
+@pytest.mark.parametrize(
+    ("older", "newer"),
+    [("0.3.0", "0.4.0.dev0"), ("0.4.0.dev0", "0.4.0"), ("0.4.0.dev9", "0.4.0.dev10"), ("0.4.0", "0.4.0.post1")],
+)
+def test_a_development_version_comes_before_its_release(older: str, newer: str) -> None:
+    answer = report({1: older, 2: newer, 3: older}, online={1, 2, 3}).answer()
+    assert (answer["newest"], answer["outdated"]) == (newer, [1, 3])
+
+
 def test_a_cluster_without_a_spare_node_is_updated_nevertheless() -> None:
     """If all nodes are online and up to date, waiting would not help."""
     backend = FakeBackend()

@@ -44,7 +44,7 @@ class Installed:
     """
 
     def __init__(self, running: ExitStack, program: Path, place: Path, count: int, arbiter: bool = False) -> None:
-        self._running, self._place, self._has_arbiter = running, place, arbiter
+        self._running, self._place = running, place
         names = [f"hp{number}" for number in range(1, count + 1)]
         *self._machines, self._pi = running.enter_context(hosts(place, [*names, "pi"]))
         for host in (*self._machines, self._pi):
@@ -84,14 +84,13 @@ class Installed:
         wait_mounted(self.nodes[-1])
 
     def wait_complete(self) -> None:
-        """Wait until each node may fail. Version 0.3.0 does not report that, but without an arbiter it follows."""
+        """Wait until each node may fail."""
 
         def is_complete(host: NamespaceHost) -> bool:
             status = json.loads(host.run(CTL, "status", "--json", check=False).stdout)
             if "store" not in status or not status["store"]["writable"]:
                 return False
-            ready = status["may_fail"]["nodes"] if self._has_arbiter else status["store"]["durable_on"]
-            return len(ready) == len(self.nodes)
+            return len(status["may_fail"]["nodes"]) == len(self.nodes)
 
         wait_until(lambda: all(map(is_complete, self.nodes)), timeout=90)
 

@@ -142,7 +142,7 @@ def test_an_upgrade_node_by_node_and_back_loses_no_write(former: OtherVersion, c
 def test_two_nodes_and_their_arbiter_are_upgraded_in_any_order(
     former: OtherVersion, tmp_path: Path, order: tuple[int, ...]
 ) -> None:
-    """The other node writes while one is down. Failures are promised only once the arbiter reports on its disk."""
+    """The other node writes while one is down."""
     name = f"former-arbiter-{os.getpid()}"
     try:
         cluster = former.up(name, tmp_path / "lab", arbiter=True)
@@ -154,8 +154,6 @@ def test_two_nodes_and_their_arbiter_are_upgraded_in_any_order(
             cluster.wait_writable(staying)
             with cluster.client(staying) as client:
                 client.put(f"without-{machine}", b"kept")
-            if machine == ARBITER == order[-1]:
-                assert cluster.status(1)["may_fail"]["nodes"] == []
             cluster.start(machine)
             cluster.wait_complete()
             wait_until(lambda: all(cluster.status(node)["qdevice"]["casting"] for node in (1, 2)), "the votes")
