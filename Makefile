@@ -7,6 +7,7 @@
 #   RUNS, NODES, SEED, PLAN, TRACE, COMPILED   sim
 #   SUITES, FULL, BUDGET, COMPARE, INTERPRETED, AWAKE   bench
 #   MINUTES                  fuzz, torture
+#   STEPS                    ci
 #   AREA, SEED               test-full
 
 PY := .venv/bin/python
@@ -26,8 +27,8 @@ MAKEFLAGS += --no-print-directory
 # Without bytecode, every process of the tests would compile the sources again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo assets install install-qnetd uninstall uninstall-qnetd docs check test test-deps test-system test-full \
-	system-tier coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture audit lock clean linux venv venv-dev venv-docs venv-fuzz
+.PHONY: help demo assets install install-qnetd uninstall uninstall-qnetd docs check test test-slow test-deps test-system \
+	test-full ci system-tier coverage sim speed stories mutants bench bench-peers wheel deb repo fuzz torture audit lock clean linux venv venv-dev venv-docs venv-fuzz
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
@@ -37,10 +38,12 @@ help:
 	@echo "make install-qnetd  install only the arbiter, on a host outside the cluster; make uninstall-qnetd removes it"
 	@echo "make docs         build the documentation as a website in build/site, and check its links"
 	@echo "make check        run lint, format, type and layer checks"
-	@echo "make test         run the checks and the fast tests, as any user, in under five minutes"
-	@echo "make test-deps    install the Debian packages that the next two need, as root, without starting services"
+	@echo "make test         run the checks and the fast tests, as any user, in about three minutes"
+	@echo "make test-slow    run the tests that take longer than half a second, as any user"
+	@echo "make test-deps    install the Debian packages that the next three need, as root, without starting services"
 	@echo "make test-system  run every feature once for real, as root, in namespaces of its own, in under ten minutes"
 	@echo "make test-full    run everything, as root, for hours (AREA= SEED=HEX; make areas lists the areas)"
+	@echo "make ci           run the gate: test and test-slow as an ordinary user, test-system compiled; as root (STEPS=)"
 	@echo "make coverage     measure the branch coverage of the fast tests"
 	@echo "make sim          simulate whole clusters under faults in virtual time (RUNS=200 NODES= SEED= PLAN= TRACE= COMPILED=1)"
 	@echo "make speed        measure the simulator's speed, interpreted and compiled"
@@ -104,7 +107,13 @@ check: venv-dev
 	@$(PY) -m mypy
 
 test: check
-	@$(PYTEST) $(BY_TEST) --no-skips
+	@$(PYTEST) $(BY_TEST) --no-skips --tier fast
+
+test-slow: venv-dev
+	@$(PYTEST) $(BY_TEST) --no-skips --tier slow
+
+ci: linux
+	@tests/gate.sh $(STEPS)
 
 test-deps: linux
 	@packaging/test-deps.sh

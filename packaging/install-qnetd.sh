@@ -51,7 +51,7 @@ new=$DESTDIR$home.new
 rm -rf "$new" "$DESTDIR$home.old"
 mkdir -p "$new/bin" "$DESTDIR$PREFIX/bin" "${unit%/*}" "${page%/*}"
 cp -r clusterd cfs quorum transport "$new"
-find "$new" -name __pycache__ -type d -prune -exec rm -rf {} +
+find "$new" \( -name __pycache__ -o -name '*.so' \) -prune -exec rm -rf {} +
 
 launcher() { # name module function
     cat >"$new/bin/$1" <<LAUNCHER

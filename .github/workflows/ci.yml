@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # holes in dependencies become known without a commit
+    - cron: "17 4 * * 1" # holes in dependencies become known without a commit, and new seeds find faults
 
 permissions:
   contents: read
@@ -28,17 +28,48 @@ jobs:
   test:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
-    timeout-minutes: 90
-    container:
+    timeout-minutes: 45
+    container: &debian
       image: debian:12
       # The system tier creates namespaces, mounts and control groups. Its overlays cannot lie on the container's own.
       options: --privileged --init --cgroupns=host --volume /tmp --volume /var/tmp
     steps:
-      - name: Install Python, make and git
+      - &tools
+        name: Install Python, make and git
         run: apt-get update && apt-get install --yes --no-install-recommends ca-certificates git make python3-venv
-      - uses: actions/checkout@v4
+      - &history
+        uses: actions/checkout@v4
         with:
           fetch-depth: 0 # the tests of upgrades take the previous version from the history
           persist-credentials: false
       - name: Test
         run: git config --global --add safe.directory "$PWD" && .ci/run
+
+  areas:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "names=$(make areas | jq --raw-input . | jq --slurp --compact-output .)" >> "$GITHUB_OUTPUT"
+
+  # Each run draws a new seed, and prints it first. These runs search for faults; no merge waits for them.
+  area:
+    needs: areas
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    strategy:
+      fail-fast: false
+      matrix:
+        name: ${{ fromJSON(needs.areas.outputs.names) }}
+    container: *debian
+    steps:
+      - *tools
+      - *history
+      - name: Test
+        run: git config --global --add safe.directory "$PWD" && make test-deps test-full AREA=${{ matrix.name }}

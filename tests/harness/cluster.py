@@ -20,7 +20,7 @@ from typing import Any
 from clusterd.client import Client, ClientError
 from clusterd.lab import actions, layout, process, waiting
 from clusterd.lab.layout import Lab
-from tests.harness.processes import ROOT
+from tests.harness.processes import ROOT, check_build
 from tests.harness.waiting import PATIENCE, wait_until
 
 Row = dict[str, Any]
@@ -67,6 +67,7 @@ class Cluster:
         )
         cluster = cls(name, lab)
         waiting.wait_until_complete(lab, until, no_progress())
+        check_build(cluster.status(1))
         return cluster
 
     # queries

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from clusterd.client import Client
 from tests.harness.hosts import NamespaceHost, hosts
-from tests.harness.processes import ROOT
+from tests.harness.processes import ROOT, check_build
 from tests.harness.waiting import wait_until
 
 START = """
@@ -38,6 +38,7 @@ class JoinSite:
         for host in made:
             host.environment = {"PYTHONPATH": CUTTING, **deadline}
         self.member.ctl("create", "prod")
+        check_build(json.loads(self.member.ctl("status", "--json").stdout))
         self.token = self.new_token()
         self.verdicts = place / "verdicts"
         with self.verdicts.open("wb") as out:

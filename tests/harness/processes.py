@@ -15,11 +15,17 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+from clusterd import build
 from clusterd.lab import actions, cuts
 from clusterd.lab.layout import Lab
 
 ROOT = Path(__file__).resolve().parents[2]
 DIE_WITH_US = ["setpriv", "--pdeathsig", "KILL", "--"]  # from util-linux; it uses exec, so the pid stays the same
+
+
+def check_build(status: Mapping[str, Any]) -> None:
+    """Check by its status that a daemon is compiled if the tests are, and otherwise interpreted."""
+    assert status["build"] == build()
 
 
 def start_process(

@@ -1,10 +1,9 @@
-"""Markers decide which tests run, every test is in an area of `make test-full`, and CI runs the changed areas."""
+"""Markers decide which tests run, and every test is in an area of `make test-full`."""
 
 from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import tomllib
 from collections import Counter
@@ -20,12 +19,14 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 AREAS = (ROOT / "tests/areas.mk").read_text()
 TIERS = """
 def test_plain(): ...
+@mark.slow
+def test_slow(): ...
 @mark.system
 def test_system(): ...
 @mark.full
 class TestFull:
     def test_full(self): ...
-    @mark.fast
+    @mark.any_user
     def test_fast(self): ...
 """
 Run = Callable[..., pytest.RunResult]
@@ -47,14 +48,16 @@ def run(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> Run:
 @pytest.mark.parametrize(
     ("arguments", "selected"),
     [
-        ((), {"plain", "fast"}),
-        (("test_it.py",), {"plain", "fast"}),
+        ((), {"plain", "fast", "slow"}),
+        (("test_it.py",), {"plain", "fast", "slow"}),
+        (("--tier", "fast"), {"plain", "fast"}),
+        (("--tier", "slow"), {"slow"}),
         (("-m", "system"), {"system"}),
-        (("-m", "not alone"), {"plain", "system", "full", "fast"}),
+        (("-m", "not alone"), {"plain", "system", "full", "fast", "slow"}),
         (("test_it.py::test_system",), {"system"}),
     ],
 )
-def test_the_fast_tier_is_the_default(run: Run, arguments: tuple[str, ...], selected: set[str]) -> None:
+def test_the_tests_of_any_user_are_the_default(run: Run, arguments: tuple[str, ...], selected: set[str]) -> None:
     assert set(re.findall(r"PASSED .*::test_(\w+)", run(TIERS, *arguments).stdout.str())) == selected
 
 
@@ -70,6 +73,10 @@ def test_a_missing_tool_is_named_with_the_command_that_installs_it(run: Run, nee
     assert result.ret == 0
 
 
+def test_a_run_that_should_be_compiled_fails_on_sources(run: Run) -> None:
+    assert run("def test_it(): ...", "--compiled").ret == pytest.ExitCode.USAGE_ERROR
+
+
 def test_a_skip_can_fail_the_run(run: Run) -> None:
     assert run("@mark.skip\ndef test_it(): ...", "--no-skips").ret == pytest.ExitCode.TESTS_FAILED
 
@@ -82,56 +89,26 @@ def test_a_test_without_its_hardware_is_deselected_and_listed(run: Run, monkeypa
     assert result.ret == 0
 
 
-def paths_of_areas(kind: str) -> list[Path]:
-    words = " ".join(re.findall(rf"^\w+\.{kind} := (.*)", AREAS, re.M)).replace("$(wildcard", "").replace(")", "")
+def paths_of_areas() -> list[Path]:
+    words = " ".join(re.findall(r"^\w+\.tests := (.*)", AREAS, re.M)).replace("$(wildcard", "").replace(")", "")
     return [path for word in words.split() for path in (ROOT.glob(word) if "*" in word else [ROOT / word])]
 
 
 def test_every_test_file_is_in_exactly_one_area() -> None:
-    found = Counter(file for path in paths_of_areas("tests") for file in [*path.rglob("test_*.py")] or [path])
+    found = Counter(file for path in paths_of_areas() for file in [*path.rglob("test_*.py")] or [path])
     folders = PROJECT["tool"]["pytest"]["ini_options"]["testpaths"]
     assert found == Counter(file for folder in folders for file in (ROOT / folder).rglob("test_*.py"))
 
 
-def test_every_area_is_listed_and_names_existing_code() -> None:
+def test_every_area_is_listed() -> None:
     (listed,) = re.findall(r"^AREAS := (.*)", AREAS.replace("\\\n", ""), re.M)
     assert sorted(listed.split()) == sorted(set(re.findall(r"^(\w+)\.\w+ :?= ", AREAS, re.M)))
-    assert [path for path in paths_of_areas("code") if not path.exists()] == []
 
 
 def test_the_dev_extra_names_the_tools_of_the_locked_environment() -> None:
     locked = "".join((ROOT / "packaging/locks" / name).read_text() for name in ("dev.in", "bench.in"))
     extra = "\n".join(PROJECT["project"]["optional-dependencies"]["dev"])
     assert set(re.findall(r"^\w[\w-]*", extra, re.M)) == set(re.findall(r"^\w[\w-]*", locked, re.M))
-
-
-@pytest.mark.full
-@pytest.mark.needs("git")
-def test_ci_runs_the_changed_areas_that_fit_and_names_the_others(tmp_path: Path) -> None:
-    """A change that is more than four hours older than the newest commit does not count."""
-    shutil.copytree(ROOT / ".ci", tmp_path / ".ci")
-    make = tmp_path / "make"
-    areas = "old 1 a\\nlong 50 b\\nbad 1 b\\nshort 1 a b\\n"
-    make.write_text(f'#!/bin/sh\ncase $* in areas) printf "{areas}" ;; *=bad*) exit 2 ;; *) echo "make $*" ;; esac\n')
-    make.chmod(0o755)
-    git = "git -c user.name=n -c user.email=n@example.org"
-    script = ["git init -q"]
-    for file, hour in (("a", 10), ("b", 15)):
-        script.append(f"touch {file}; git add {file}; GIT_COMMITTER_DATE=2020-01-01T{hour}:00 {git} commit -qm {file}")
-    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    command = ["sh", "-ec", "\n".join([*script, ".ci/run"])]
-    done = subprocess.run(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True)
-    assert done.returncode == 1
-    assert [" ".join(line.split()) for line in done.stdout.splitlines()] == [
-        "make test",
-        "make test-deps test-system",
-        "make test-full AREA=short SEED=1",
-        "areas that passed: short",
-        "areas that failed: bad",
-        "left out for lack of time: long",
-        "left out as unchanged: old",
-        "to run the changed ones: make test-full SEED=1 AREA='long'",
-    ]
 
 
 @pytest.mark.system

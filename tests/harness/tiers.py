@@ -1,6 +1,6 @@
 """A pytest plugin that gives meaning to the markers of pyproject.toml. CONTRIBUTING.md explains the tiers.
 
-Without `-m`, pytest runs the fast tier, unless a test is named with `::`.
+Without `-m`, pytest runs the tests that any user can run, unless a test is named with `::`. `--tier` takes a part.
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ from typing import Any
 
 import pytest
 
+from clusterd import build
 from transport.io.sockopts import set_gro, supports_gso
 
-FAST = "fast or not (system or full)"
-"""The marker expression that selects the fast tier."""
+ANY_USER = "(any_user or not (system or full))"
+TIERS = {None: ANY_USER, "fast": f"{ANY_USER} and not slow", "slow": f"{ANY_USER} and slow"}
+"""The marker expression for each value of `--tier`."""
 
 
 def _has_udp_offload() -> bool:
@@ -57,13 +59,17 @@ def is_present(need: str) -> bool:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", choices=("fast", "slow"), help="only the tests of `make test` or `make test-slow`")
+    parser.addoption("--compiled", action="store_true", help="fail unless the cores are compiled")
     parser.addoption("--no-skips", action="store_true", help="fail if a test is skipped")
     parser.addoption("--seed", type=lambda text: int(text, 16), help="seed of randomized tests, in hexadecimal")
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    if config.option.compiled and build() != "compiled":
+        raise pytest.UsageError("the cores are not compiled: run `make ci STEPS=system`")
     if not config.option.markexpr and not any("::" in place for place in config.args):
-        config.option.markexpr = FAST
+        config.option.markexpr = TIERS[config.option.tier]
     config.pluginmanager.register(_Tiers(config))
 
 
@@ -80,7 +86,7 @@ def _arguments(item: pytest.Item, marker: str) -> list[str]:
 
 def _is_fast(item: pytest.Item) -> bool:
     markers = {mark.name for mark in item.iter_markers()}
-    return "fast" in markers or not markers & {"system", "full"}
+    return "any_user" in markers or not markers & {"system", "full"}
 
 
 class _Tiers:

@@ -27,8 +27,11 @@ SEEDS = [
 ]
 """Clusters of one to five nodes, with and without an arbiter."""
 
+SHORT = {0x1008, 0x1018, 0x101D}
+CASES = [pytest.param(Case(seed), marks=() if seed in SHORT else pytest.mark.slow) for seed in SEEDS]
 
-@pytest.mark.parametrize("case", [Case(seed) for seed in SEEDS], ids=lambda case: case.name)
+
+@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
 def test_all_promises_hold(case: Case) -> None:
     report = run_plan(case.plan())
     assert report.failure is None, "\n".join(failure_lines(report, case))

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from clusterd import build
 from clusterd.admin.processes.service import UNITS
 from tests.harness import corosync_peers
 from tests.harness.examples import example
@@ -37,13 +38,17 @@ def package(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def stage_program(sources: Path, place: Path) -> Path:
-    """Install these sources below `place`, and return it. Nothing is compiled, because that takes minutes."""
-    command = ["make", "install", f"DESTDIR={place}"]
+    """Install these sources below `place`, and return it.
+
+    If the tests run compiled, this checkout is installed from its wheel. Nothing else is compiled: that takes minutes.
+    """
+    wanted = build() if sources == ROOT else "interpreted"
+    command = ["make", "install", f"DESTDIR={place}", f"WHEEL={'dist/*.whl' if wanted == 'compiled' else ''}"]
     environment = {key: value for key, value in os.environ.items() if key not in ("PYTHON", "PYTHONPATH")}
     environment["CC"] = "none"
     done = subprocess.run(command, cwd=sources, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "no C compiler found" in done.stderr and "(interpreted)" in done.stdout
+    assert f"({wanted})" in done.stdout and ("no C compiler found" in done.stderr) == (wanted == "interpreted")
     for parent in [*place.parents][:3]:
         parent.chmod(parent.stat().st_mode | 0o011)  # pytest's directories are for their owner only
     place.chmod(0o755)

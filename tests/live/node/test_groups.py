@@ -49,7 +49,7 @@ class Listener(threading.Thread):
             self.problem = error
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_members_on_all_nodes_receive_the_same_order(three: Cluster) -> None:
     """Members on three nodes that send at the same time receive all messages once and in the same order."""
     listeners = {node: Listener(three, node, 3 * BATCH * BATCHES) for node in (1, 2, 3)}
@@ -74,7 +74,7 @@ def test_members_on_all_nodes_receive_the_same_order(three: Cluster) -> None:
         assert own == [b"%d/%d" % (node, n) for n in range(BATCH * BATCHES)]
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_other_nodes_learn_why_a_member_has_left(three: Cluster) -> None:
     """Members on other nodes are told whether a member was killed or left."""
     with three.client(2) as client, closing(client.join_group("g")) as events:

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_a_cluster_survives_one_dead_node_and_recovers_from_two(three: Cluster) -> None:
     """Writes continue with one dead node and are refused with two. Returning nodes get all changes."""
     cluster = three
@@ -55,7 +55,7 @@ def test_a_cluster_survives_one_dead_node_and_recovers_from_two(three: Cluster) 
         assert client.cat("greeting", linearizable=True)["data"] == b"one is away"
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_acknowledged_writes_survive_kills(three: Cluster) -> None:
     """No acknowledged write is lost if one node, and then all nodes, die during writes."""
     cluster = three

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_a_repeated_write_is_executed_once(three: Cluster) -> None:
     """A write that is retried with the same operation id, on any node, is executed only once."""
     cluster = three
@@ -69,7 +69,7 @@ def test_many_large_files_can_be_written_at_once(lab: Lab) -> None:
         assert len(client.ls("many")["entries"]) == 48
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_a_refused_write_reports_the_votes(three: Cluster) -> None:
     """The error for a write without quorum states the present and the required votes."""
     cluster = three

@@ -72,7 +72,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         node.process.wait(10)
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_two_programs_do_not_overwrite_each_other(node: Node):
     """The condition is checked where the write is applied, so one of two equal requests fails."""
     _, _, tag = node.request("PUT", "files/shared", b"0")

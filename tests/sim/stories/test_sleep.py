@@ -75,7 +75,7 @@ def down_to_one_and_back(s: StoryCluster) -> None:
     assert max(later.invoked - call.invoked for call, later in pairwise(calls)) < 0.16
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_three_nodes_go_down_to_one_and_back(story: Story) -> None:
     down_to_one_and_back(cluster(story))
 
@@ -153,7 +153,7 @@ def test_a_node_stays_on_until_it_has_given_up_its_last_vote(story: Story) -> No
     assert is_up(s, 3) and votes(s) == [1, 1, 1]
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_the_last_voter_stays_if_all_are_put_to_sleep_at_once(story: Story) -> None:
     s = cluster(story)
     for node in (1, 2, 3):
@@ -163,7 +163,7 @@ def test_the_last_voter_stays_if_all_are_put_to_sleep_at_once(story: Story) -> N
     assert sum(votes(s)) == 1 and "is the last node with a vote" in s.stage.sleepers.refusals[0]
 
 
-@pytest.mark.fast
+@pytest.mark.any_user
 def test_an_ordinary_shutdown_gives_up_no_vote(story: Story) -> None:
     s = cluster(story)
     s.leave(3, 2)

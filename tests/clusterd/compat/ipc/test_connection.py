@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import math
 import os
 import socket
 import struct
 import time
 from collections.abc import Callable
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,6 +24,7 @@ from clusterd.compat.listener import handshake
 from clusterd.compat.service import Credentials
 from tests.clusterd.compat.ipc.libqb import LibqbClient
 from tests.clusterd.compat.ipc.served import DISCONNECT, ECHO, EVENTS, FAIL, IGNORE, POSTPONE, Site, site
+from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until_async
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("libqb")]
@@ -54,10 +56,12 @@ async def test_postponed_request_is_repeated_before_others(tmp_path: Path) -> No
 
 
 async def test_only_calls_in_a_row_are_polled_for(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Polling serves the next calls, and ends when the program pauses."""
+    """Polling serves the next calls, and ends when the program pauses. Only the source's clock can be replaced."""
     now = [1.0]
-    monkeypatch.setattr(connection, "POLL", 0.0001)
-    monkeypatch.setattr(connection, "time", SimpleNamespace(monotonic=lambda: now[0], time=time.time))
+    source = ModuleType(connection.__name__)
+    exec((ROOT / "clusterd/compat/ipc/connection.py").read_text(), vars(source))
+    vars(source).update(POLL=0.0001, time=SimpleNamespace(monotonic=lambda: now[0], time=time.time))
+    monkeypatch.setattr(server, "Connection", source.Connection)
     async with site(tmp_path) as running:
         client = await connect(running)
 
@@ -69,7 +73,7 @@ async def test_only_calls_in_a_row_are_polled_for(tmp_path: Path, monkeypatch: p
 
         await wait_until_async(lambda: running.services.connections)
         assert [await call_and_check() for _ in range(3)] == [False, True, True]
-        now[0] += 2 * connection.POLL
+        now[0] += 2 * source.POLL
         await wait_until_async(lambda: not next(iter(running.services.connections))._polling)
         assert not await call_and_check()
         client.close()
@@ -100,11 +104,10 @@ async def test_full_request_ring_makes_the_program_try_again(tmp_path: Path) -> 
         client.close()
 
 
-async def test_program_that_does_not_read_is_disconnected(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "MAX_QUEUED", 200_000)
+async def test_program_that_does_not_read_is_disconnected(tmp_path: Path) -> None:
     async with site(tmp_path) as running:
         client, other = await connect(running), await connect(running)
-        await in_thread(client.call, EVENTS, bytes(1000))
+        await in_thread(client.call, EVENTS, bytes(math.isqrt(2 * connection.MAX_QUEUED)))  # that many, that long
         await wait_until_async(lambda: running.session.closed or running.service.sessions[0].closed)
         assert "does not read its events" in running.services.refusals[-1].reason
         assert (await in_thread(other.call, ECHO, b"still served"))[24:] == b"still served"
