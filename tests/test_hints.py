@@ -53,6 +53,7 @@ def problem_with(command: str) -> str | None:
     return None
 
 
+@pytest.mark.slow
 def test_every_suggested_command_parses() -> None:
     files = [file for package in PACKAGES for file in (ROOT / package).rglob("*.py") if file.name not in NO_HINTS]
     messages = [text for file in files if "clusterctl " in (source := file.read_text()) for text in texts(source)]

@@ -74,6 +74,7 @@ def page(lines: Iterable[Line]) -> str:
     return render(parse(json.dumps(line) for line in lines))
 
 
+@pytest.mark.slow
 def test_page_is_well_formed(whole: str) -> None:
     """Tags are closed in order, and every id is unique."""
     found = Checked(whole)
@@ -98,6 +99,7 @@ def test_page_is_small(whole: str) -> None:
     assert len(whole.encode()) < MOST / 5
 
 
+@pytest.mark.slow
 def test_same_results_give_the_same_page() -> None:
     """The same results produce the same page, so that two pages can be compared."""
     lines = [line for line in sample.lines(samples=50) if line["suite"] in ("latency", "links")]
@@ -124,6 +126,7 @@ def test_unknown_suite_has_a_section_too() -> None:
     assert "clusterd 1.50 ms" in Checked(page([line])).text
 
 
+@pytest.mark.slow
 def test_text_is_escaped() -> None:
     """Text from the results file never becomes an element or attribute of the page."""
     kinds = {(line["suite"], *line): line for line in sample.lines(samples=10)}.values()
@@ -173,6 +176,7 @@ def test_lines_that_are_no_results_are_counted() -> None:
     assert (len(found.rows), found.strange) == (1, 3)
 
 
+@pytest.mark.slow
 def test_budget_verdicts_are_shown(whole: str) -> None:
     """Budgets are shown as met, missed, or not measured, in which case the reason is given."""
     text = " ".join(Checked(whole).text.split())

@@ -104,6 +104,7 @@ def test_a_process_waits_for_a_free_core() -> None:
     assert done == [("a", 0.0), ("a", 2.0), ("b", 3.0), ("b", 5.0)]
 
 
+@pytest.mark.slow
 def test_a_seed_determines_the_run() -> None:
     """The same seed gives exactly the same figures, and another seed gives different ones."""
     setup = Setup(3, PRICES, idle=0.1, load=0.2, flood=0.0)

@@ -98,6 +98,7 @@ def test_memory_durability_acknowledges_before_the_fsync():
 # --- reading linearizably ----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_read_fails_if_others_may_have_continued():
     """A linearizable read fails on a node if the others may have continued without it."""
     cluster = settled()

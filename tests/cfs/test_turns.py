@@ -154,6 +154,7 @@ def record_turns(replica: Replica, monkeypatch: pytest.MonkeyPatch) -> list[floa
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_turns")
 def test_received_tree_is_adopted_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
     """A member adopts a large tree incrementally, while the others write."""

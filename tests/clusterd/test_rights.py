@@ -243,6 +243,7 @@ OTHER_NAMES = {"discarded", "before-joining", "pve2-node/", "idempotency-key", "
 """Matches that are none of these, such as directories on the disk and examples."""
 
 
+@pytest.mark.slow
 def test_every_name_that_the_product_acts_on_is_reserved():
     """Otherwise, the group could plant a file or report that a service of root believes."""
     files = (file for package in ("cfs", "clusterd", "guests") for file in (ROOT / package).rglob("*.py"))

@@ -141,6 +141,7 @@ def test_the_older_boot_order_works() -> None:
     assert parse_machine(1, text).boot == ("ide2", "virtio1")
 
 
+@pytest.mark.slow
 @given(st.sampled_from([line.partition(":")[0] for line in TYPICAL.splitlines()]), st.text(max_size=60))
 def test_any_value_is_accepted_or_refused(key: str, value: str) -> None:
     with suppress(ConfigRefused):

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from clusterd.lab import layout
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
@@ -19,6 +21,7 @@ with labs(pathlib.Path(sys.argv[1])) as make:
 """
 
 
+@pytest.mark.slow
 def test_the_lab_of_a_killed_process_is_removed(tmp_path: Path) -> None:
     command = [sys.executable, "-c", KILLED, str(tmp_path)]
     name = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, process_group=0).stdout.strip()

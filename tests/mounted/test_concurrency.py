@@ -137,6 +137,7 @@ def test_a_file_replaced_by_rename_is_always_complete(places: Places) -> None:
     assert found <= set(versions)
 
 
+@pytest.mark.slow
 def test_changes_appear_although_everything_is_being_read(places: Places) -> None:
     """The kernel's caches of names, sizes and contents are updated even if everything is read during the changes."""
     first, second, third = places

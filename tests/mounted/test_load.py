@@ -28,11 +28,13 @@ def run_alternately(directory: Path, files: type[Files], steps: int = 400, troub
     return find_problems([directory], before, [worker.report() for worker in workers])
 
 
+@pytest.mark.slow
 def test_a_correct_file_system_passes(tmp_path: Path) -> None:
     """The load finds no violation on an ordinary disk."""
     assert run_alternately(tmp_path, Files, 1500) == []
 
 
+@pytest.mark.slow
 def test_lost_answers_are_not_violations(tmp_path: Path) -> None:
     """The load finds no violation if every fifth change has no answer, whether or not it was made."""
     assert run_alternately(tmp_path, LosesAnswers, 1500, troubled=True) == []

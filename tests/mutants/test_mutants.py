@@ -14,6 +14,7 @@ from tests.mutants.mutant import ROOT, DoesNotApply, Mutant, module_name, patche
 LEAST = 36
 
 
+@pytest.mark.slow
 def test_every_mutant_applies_and_compiles() -> None:
     """Every mutant still applies and compiles, because otherwise it would prove nothing."""
     assert runs.problems_of_texts(runs.mutants()) == []

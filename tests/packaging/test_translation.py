@@ -46,12 +46,14 @@ def creates_slice(node: ast.AST) -> bool:
     return isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "slice"
 
 
+@pytest.mark.slow
 def test_no_compiled_source_creates_slice_objects() -> None:
     """Compiled code expects a number as the index of bytes: data[PART] fails if PART is slice(8, 16)."""
     trees = {name: ast.parse((ROOT / name).read_text()) for name in product.compiled()}
     assert [name for name, tree in trees.items() if any(map(creates_slice, ast.walk(tree)))] == []
 
 
+@pytest.mark.slow
 def test_compiled_code_is_not_suspended_while_it_handles_an_exception() -> None:
     """It would forget the exception. A cancelled upload that waited for its chunks then crashed the daemon."""
     found = set()

@@ -152,6 +152,7 @@ def live(seed: int) -> None:
         assert len(growth.quorate()) <= 1, (seed, growth.quorate())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", first_are_fast(1, range(0, 400, 100)))
 def test_at_most_one_part_is_quorate(first: int) -> None:
     """At most one component is quorate while nodes are added and replaced one after another and some are absent
@@ -160,6 +161,7 @@ def test_at_most_one_part_is_quorate(first: int) -> None:
         live(seed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", first_are_fast(1, range(0, 400, 100)))
 def test_at_most_one_part_is_quorate_when_a_change_is_cut_in_the_middle(first: int) -> None:
     """At most one component is quorate if members are cut off just before a change is agreed and then join absent nodes

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from quorum import messages
 from quorum.messages import CancelWait, SetExpected, SetVotes, encode
 from quorum.votequorum import SavedState, Votequorum
@@ -46,6 +48,7 @@ class Lines(SilentLog):
     warning = error = info
 
 
+@pytest.mark.slow
 def test_a_member_cannot_fill_the_log_of_the_others() -> None:
     """Endless vote changes and malformed reports cause a limited number of log lines."""
     log = Lines()

@@ -41,6 +41,7 @@ def test_votes_above_the_limit_are_refused() -> None:
         decode(encode(SetVotes(1, MAX_VOTES + 1)))
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 4), st.sampled_from([m for m, _ in GOLDEN]), st.binary(max_size=6))))
 def test_nothing_a_peer_sends_raises(packets: list[tuple[int, Message, bytes]]) -> None:
     """No message raises an error, at the barrier or after it, even if it is truncated, damaged or from a stranger."""

@@ -125,6 +125,7 @@ class Run:
         return [ring for ring in self.rings if any(self.world.quorate(node) for node in ring)]
 
 
+@pytest.mark.slow
 @given(options(special=True), steps)
 def test_core_agrees_with_the_model(chosen: QuorumOptions, history: list[tuple[str, Any]]) -> None:
     """Numbers and verdicts match the model for all options, partitions, restarts and interrupted barriers."""
@@ -139,6 +140,7 @@ def test_core_agrees_with_the_model(chosen: QuorumOptions, history: list[tuple[s
         run.compare()
 
 
+@pytest.mark.slow
 @given(options(special=False), steps)
 def test_never_two_quorate_components(chosen: QuorumOptions, history: list[tuple[str, Any]]) -> None:
     """Without the special options, at most one component is quorate, even while nodes are added (Q1)."""
@@ -164,6 +166,7 @@ def add(run: Run, count: int) -> None:
     assert run.quorate_rings(), "a change that objection() accepts cost the quorum"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("n", "count"), first_are_fast(3, [(2, 1), (2, 2), (3, 1), (3, 2), (4, 1)]))
 def test_no_two_components_while_nodes_are_added(n: int, count: int) -> None:
     """Two successive splits right after nodes were added never make two components quorate at the same time (Q1)."""

@@ -86,6 +86,7 @@ def test_a_node_with_an_older_configuration_does_not_adopt_its_own_report() -> N
     assert cluster.wrong_numbers((1, 2, 4)) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"expected_votes_tracking": True}], ids=["plain", "tracking"])
 def test_the_numbers_of_a_ring_follow_from_its_newest_configuration(options: dict[str, Any]) -> None:
     """This holds after any sequence of changed votes, restarts and splits."""

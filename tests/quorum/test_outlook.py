@@ -34,6 +34,7 @@ def outlook(world: World, node: NodeId) -> QuorumForecast:
     return QuorumForecast(world.options, standing_of(world, node), lambda number: f"n{number}")
 
 
+@pytest.mark.slow
 @given(options(special=True), st.sets(st.integers(1, 8)), st.data())
 def test_predictions_come_true(chosen: QuorumOptions, absent: set[NodeId], data: st.DataObject):
     """For any options and absent nodes, the remaining nodes reach the predicted verdict."""
@@ -48,6 +49,7 @@ def test_predictions_come_true(chosen: QuorumOptions, absent: set[NodeId], data:
     assert (predicted.quorate, predicted.votes, predicted.quorum) == (then.quorate, then.total, then.quorum)
 
 
+@pytest.mark.slow
 @given(options(special=True), st.sets(st.integers(1, 8), max_size=3))
 def test_may_fail_holds_for_any_nodes(chosen: QuorumOptions, absent: set[NodeId]):
     """Any `tolerated_failures()` members can fail without loss of quorum, but one more failure can cause it."""

@@ -73,6 +73,7 @@ def quorate(electors: VotingNodes, part: set[int]) -> bool:
     return present >= (electors.expected_without if missing else electors.expected) // 2 + 1
 
 
+@pytest.mark.slow
 @given(drawn(), drawn())
 def test_must_meet_matches_a_search_of_all_splits(old: VotingNodes, new: VotingNodes) -> None:
     """`must_meet` agrees with trying every way to split the nodes in two."""
@@ -85,6 +86,7 @@ def test_must_meet_matches_a_search_of_all_splits(old: VotingNodes, new: VotingN
     assert must_meet(old, new) is not parted
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.integers(1, 9), st.integers(0, 500_000), min_size=1), st.integers(1, 9), st.booleans())
 def test_a_vote_more_or_less_may_always_follow(counts: dict[int, int], node: int, more: bool) -> None:
     """A change of one vote is always allowed, so any configuration can be reached from any other."""
@@ -149,6 +151,7 @@ def device_changes(draw: st.DrawFn) -> tuple[QuorumOptions, QuorumOptions]:
     return one(), one()
 
 
+@pytest.mark.slow
 @given(device_changes())
 def test_accepted_changes_keep_one_part_quorate(change: tuple[QuorumOptions, QuorumOptions]) -> None:
     """Whichever nodes miss the change, and whichever part has the device's vote, at most one part is quorate."""

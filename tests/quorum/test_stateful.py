@@ -317,6 +317,7 @@ STEADY = settings(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("theme", first_are_fast(2, THEMES))
 def test_any_history_matches_the_model(theme: str) -> None:
     """All numbers match the model (Q2), and at most one component is quorate where that is promised (Q1)."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from random import Random
 
+import pytest
+
 from tests.sim.attacker import HEADERS, KEPT, Attacker, forge
 from tests.sim.clock import Clock
 from tests.sim.network import Address, Conditions, Network, address_of
@@ -107,6 +109,7 @@ def test_a_flood_is_thousands_a_second_with_calls_from_many_addresses() -> None:
     assert len(calls) > 100
 
 
+@pytest.mark.slow
 def test_a_handshake_that_was_never_delivered_need_not_be_refused() -> None:
     """A handshake that no process received may be replayed successfully, so X1 does not count it."""
     for life, must_refuse in ((0, False), (1, True)):

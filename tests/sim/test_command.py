@@ -18,6 +18,7 @@ def lines_of(capsys: pytest.CaptureFixture[str]) -> list[str]:
     return capsys.readouterr().out.splitlines()
 
 
+@pytest.mark.slow
 def test_the_seed_and_its_plan_are_printed_first(capsys: pytest.CaptureFixture[str]) -> None:
     """The seed and its plan are printed before the run, so they are visible even if the simulator crashes."""
     assert command.main(["--seed", "0x1003", "--nodes", "1"]) == 0
@@ -31,6 +32,7 @@ def test_the_seed_and_its_plan_are_printed_first(capsys: pytest.CaptureFixture[s
     assert sum("node 1" in line for line in traced) > 10
 
 
+@pytest.mark.slow
 def test_a_stored_plan_runs_like_its_seed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """--store writes the plan without running it, and --plan runs it."""
     file = tmp_path / "kept.json"

@@ -2,6 +2,8 @@
 
 from copy import deepcopy
 
+import pytest
+
 from tests.clusterd.memory import MemoryCluster
 from tests.sim.change_recorder import CALL, WOKEN, had_time
 from tests.sim.restored import knows_more
@@ -35,6 +37,7 @@ def is_outdated(memory: MemoryCluster, seconds: float) -> bool:
     return knows_more(memory.hosts[2].node, before)
 
 
+@pytest.mark.slow
 def test_a_node_that_received_newer_pings_knows_more() -> None:
     """A node that received newer pings than the restored one knows more (transport/link/restore_detector.py)."""
     memory = MemoryCluster(2)

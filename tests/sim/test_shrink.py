@@ -112,6 +112,7 @@ def test_the_time_is_limited() -> None:
     assert not small.whole and 0 < small.runs <= 6 and len(repr(small.plan)) < len(repr(plan))
 
 
+@pytest.mark.slow
 def test_every_smaller_plan_could_have_been_drawn() -> None:
     """Faults affect existing nodes and links, nodes are numbered from 1, and each has votes and a clock."""
     for seed in range(100):

@@ -14,6 +14,7 @@ from tests.sim.run import run_plan, run_seed
 from tests.sim.stored_plan import InvalidPlan, Stored
 
 
+@pytest.mark.slow
 def test_every_drawn_plan_is_read_back_unchanged() -> None:
     """A stored plan keeps its settings, conditions, faults, actions and clocks, including their types."""
     for seed in range(80):

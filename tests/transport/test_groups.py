@@ -178,6 +178,7 @@ def test_any_bytes_are_counted_not_raised(payload: bytes):
     assert groups.next_event() is None or groups.malformed == 0
 
 
+@pytest.mark.slow
 def test_memberships_of_a_node_are_limited() -> None:
     """Memberships above a node's limit are ignored."""
     one = Groups(1, SilentLog())

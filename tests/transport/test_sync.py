@@ -1,5 +1,7 @@
 """Tests the synchronization barrier at which all services activate."""
 
+import pytest
+
 from transport.core import SilentLog
 from transport.events import ConfigurationChange, Delivery
 from transport.groups import MAX_LOCAL_MEMBERS, Groups
@@ -90,6 +92,7 @@ def test_second_message_of_a_member_is_ignored():
     assert one.missing == [2, 3]
 
 
+@pytest.mark.slow
 def test_all_groups_of_a_full_node_fit_the_barrier() -> None:
     """The state of a node with the maximum number of group memberships fits into a SYNC message."""
     groups = Groups(1, SilentLog())

@@ -72,6 +72,7 @@ def test_an_interrupted_checkpoint_leaves_the_old_state(tmp_path: Path) -> None:
     assert database.load() == before
 
 
+@pytest.mark.slow
 def test_flipped_bits_are_detected(tmp_path: Path) -> None:
     """Every flipped bit that changes the content is detected."""
     state = sample_state()

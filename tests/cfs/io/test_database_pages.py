@@ -123,6 +123,7 @@ def state_after_checkpoint(path: Path, state: TreeState) -> TreeState | None:
     return load_or_damage(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_flipped_bytes_are_detected_or_harmless(intact: tuple[bytes, TreeState], memory: Path, kind: str) -> None:
     """A flipped byte is detected or does not change the content, even after the next checkpoint."""
@@ -192,6 +193,7 @@ def _record_ends(journal: bytes) -> list[int]:
     return list(range(sector, len(journal) + 1, size + 8)) if size else []
 
 
+@pytest.mark.slow
 def test_interrupted_checkpoint_is_undone_or_complete(memory: Path) -> None:
     """If a process is killed during a checkpoint, the tree is the old or the new one. If the journal is truncated too,
     the database may be reported as damaged."""

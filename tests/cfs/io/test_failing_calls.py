@@ -337,6 +337,7 @@ def test_script_covers_every_call_and_file() -> None:
 PARTS = 13
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", first_are_fast(1, range(PARTS)))
 def test_store_survives_one_failing_call(part: int) -> None:
     """If a call fails with EIO, nothing is acknowledged that is not on disk, and the store recovers automatically."""
@@ -344,6 +345,7 @@ def test_store_survives_one_failing_call(part: int) -> None:
         run_with_fault(number, errno.EIO, once=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", first_are_fast(1, range(PARTS)))
 def test_store_survives_a_full_disk(part: int) -> None:
     """If the disk fills up at any call, nothing acknowledged is lost, and failed probes leave nothing behind."""
@@ -368,6 +370,7 @@ def _killed_store(place: Path) -> tuple[Expected, Path]:
     return expected, root
 
 
+@pytest.mark.slow
 def test_start_survives_one_failing_call(monkeypatch: pytest.MonkeyPatch) -> None:
     """If a call fails at startup, the start may fail or report a damaged store, but the next one finds everything."""
     with memory_folder() as place:

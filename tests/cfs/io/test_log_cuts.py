@@ -122,6 +122,7 @@ class Copies:
         return path.read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clean", [True, False])
 def test_log_cut_at_every_byte(memory: Path, clean: bool) -> None:
     """A prefix of whole groups remains, and the store counts only if nothing before the marker is missing."""
@@ -147,6 +148,7 @@ def test_log_cut_at_every_byte(memory: Path, clean: bool) -> None:
     assert healths == {StoreHealth.OK, StoreHealth.DAMAGED, StoreHealth.ROLLED_BACK}
 
 
+@pytest.mark.slow
 def test_frame_torn_while_it_overwrites_zeros(memory: Path) -> None:
     """The earlier frames remain, and the zeros are not damage."""
     kept = create_store(memory / "store", [1, 2], 20, clean=False, zeros=True)
@@ -190,6 +192,7 @@ def test_garbage_after_the_end(memory: Path, clean: bool) -> None:
         assert open_image(kept.root).tail == (*kept.log, *later)
 
 
+@pytest.mark.slow
 def test_unfinished_group_with_missing_sectors(memory: Path) -> None:
     """If power fails while a group is being written, the group is found complete or not at all; earlier groups are
     intact."""
@@ -214,6 +217,7 @@ def test_unfinished_group_with_missing_sectors(memory: Path) -> None:
     assert found == {3, len(kept.log)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clean", [True, False])
 def test_log_of_many_segments_cut(memory: Path, monkeypatch: pytest.MonkeyPatch, clean: bool) -> None:
     """A log of many segments survives cuts at and near each frame's end, and missing segments are detected."""

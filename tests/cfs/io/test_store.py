@@ -449,6 +449,7 @@ def test_memory_durability_is_answered_without_waiting(real: RealDisk) -> None:
     assert restart(real).tail == (*made, *more)
 
 
+@pytest.mark.slow
 def test_idle_store_does_not_write(real: RealDisk, monkeypatch: pytest.MonkeyPatch) -> None:
     """After the delayed commit mark, an idle store writes nothing."""
     monkeypatch.setattr("cfs.io.store.COMMIT_MARK_DELAY", 0.05)

@@ -105,6 +105,7 @@ def cut_at_each_step(
     raise AssertionError("never done")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quarantine", [True, False])
 def test_replacement_cut_at_each_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quarantine: bool) -> None:
     """After a crash during a replacement, either the old or the new store is present and complete."""

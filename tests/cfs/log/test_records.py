@@ -55,6 +55,7 @@ def test_epochs_and_voter_sets_are_decoded_as_encoded() -> None:
     assert Lineage.decode(lineage.encode()) == lineage
 
 
+@pytest.mark.slow
 @given(st.sampled_from([LogRecord, EpochRecord, VoterSet, Lineage]), st.binary(max_size=120))
 def test_any_bytes_decode_or_raise_wire_error(kind: type[LogRecord], data: bytes) -> None:
     """Decoding arbitrary bytes raises nothing but WireError, and allocates little memory."""

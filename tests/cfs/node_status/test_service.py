@@ -226,6 +226,7 @@ def test_the_history_of_removed_nodes_reaches_new_nodes() -> None:
         assert rings.log(1) == rings.log(2) == rings.log(99) == [(node, "text") for node in nodes[:-1]]
 
 
+@pytest.mark.slow
 def test_traffic_after_a_join_is_limited() -> None:
     """Together, 32 nodes with a lot of data send at most about RATE bytes per second, and new data is sent first."""
     nodes = tuple(range(1, 33))
@@ -270,6 +271,7 @@ def test_frequent_changes_are_combined() -> None:
     assert len(rings.sent) < 2 * MAX_KEYS + 5
 
 
+@pytest.mark.slow
 def test_logs_are_equal_after_any_order_of_partitions() -> None:
     """After any sequence of partitions, all nodes have the same log, even if it is full."""
     for seed in range(12):

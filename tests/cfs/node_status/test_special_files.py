@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -95,6 +96,7 @@ def test_clusterlog_escapes_characters() -> None:
     assert json.loads(special_files.format_clusterlog([])) == {"data": []}
 
 
+@pytest.mark.slow
 @given(st.text(), st.text())
 def test_any_text_is_json_and_ascii(name: str, text: str) -> None:
     """Any text in names and messages results in valid JSON with the same number of lines."""

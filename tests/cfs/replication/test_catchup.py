@@ -94,6 +94,7 @@ def test_failed_first_store_is_requested_later():
     assert cluster.replica(3).state.get("f0") is not None
 
 
+@pytest.mark.slow
 def test_failed_catch_up_is_retried(monkeypatch: pytest.MonkeyPatch):
     """A member that failed to catch up many times succeeds automatically once its disk has space."""
     monkeypatch.setattr("cfs.replication.catchup.MAX_REQUESTS", 1)

@@ -133,6 +133,7 @@ def test_large_tree_is_scrubbed_in_parts() -> None:
     assert Scrubber().check_next_part(EntryTable()) is None
 
 
+@pytest.mark.slow
 def test_idle_cluster_does_not_compare() -> None:
     cluster = settled()
     cluster.put(1, "once", b"x")
@@ -152,6 +153,7 @@ def test_idle_cluster_does_not_compare() -> None:
     )
 
 
+@pytest.mark.slow
 def test_equal_trees_are_not_resynced() -> None:
     cluster = settled()
     for number in range(60):

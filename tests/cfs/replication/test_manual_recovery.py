@@ -123,6 +123,7 @@ def test_recovery_after_losing_most_disks():
     assert cluster.replica(3).state.get("kept") is not None
 
 
+@pytest.mark.slow
 def test_recovery_on_both_sides_raises_an_alarm():
     """If both sides of a split were recovered, an alarm asks the operator to decide, and the side that is recovered
     once more leads."""
@@ -170,6 +171,7 @@ def test_recovery_is_aborted_if_members_return():
     assert theirs not in cluster.checks.quarantined_ids()
 
 
+@pytest.mark.slow
 def test_interrupted_recovery_can_be_repeated():
     """A recovery interrupted by a power failure takes effect completely or not at all, and can be repeated."""
     for seed in range(8):

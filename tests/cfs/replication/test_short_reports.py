@@ -173,6 +173,7 @@ def test_a_malformed_state_counts_as_none():
     assert read_marks({1: b"", 2: b"\xff" * 24, 3: wire.encode_mark((A, 7)) + b"later field"}) == {3: (A, 7)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", first_are_fast(2, PROFILES))
 def test_short_reports_survive_random_faults(profile: str, monkeypatch: pytest.MonkeyPatch):
     """With short reports in every ring, random faults break no promise."""

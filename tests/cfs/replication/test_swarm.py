@@ -22,12 +22,14 @@ ONCE_FAILED = [  # each of these seeds once found a bug
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "profile"), ONCE_FAILED)
 def test_seed_that_once_failed(seed: int, profile: str):
     """Every seed that once failed is run first."""
     run(seed, profile)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", PROFILES)
 @pytest.mark.parametrize("seed", first_are_fast(1, range(1000, 1006)))
 def test_seed(seed: int, profile: str):

@@ -69,6 +69,7 @@ def test_unwritten_bytes_of_a_failed_disk_are_limited(monkeypatch: pytest.Monkey
     cluster.finish(60.0)
 
 
+@pytest.mark.slow
 def test_unwritten_bytes_of_a_hanging_disk_are_limited(monkeypatch: pytest.MonkeyPatch):
     """A node whose disk hangs for minutes falls behind instead of filling its memory, and recovers automatically."""
     monkeypatch.setattr("cfs.replication.readiness.MAX_UNWRITTEN_BYTES", 50_000)
@@ -90,6 +91,7 @@ def test_unwritten_bytes_of_a_hanging_disk_are_limited(monkeypatch: pytest.Monke
     assert cluster.replica(3).state.get("f59") is not None
 
 
+@pytest.mark.slow
 def test_replacement_on_a_hanging_disk_does_not_block_others():
     """The others open a primary without a member whose store is being replaced on a hanging disk."""
     cluster = settled()
@@ -112,6 +114,7 @@ def test_replacement_on_a_hanging_disk_does_not_block_others():
     cluster.finish(60.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [False, True], ids=["by log", "by state"])
 def test_a_disk_that_hangs_while_it_catches_up_is_known_to_all(lost: bool):
     """The member has never been ready in this ring, and its report named a working disk."""
@@ -131,6 +134,7 @@ def test_a_disk_that_hangs_while_it_catches_up_is_known_to_all(lost: bool):
     cluster.finish()
 
 
+@pytest.mark.slow
 def test_a_narrow_primary_opens_without_a_disk_that_hangs_while_it_catches_up():
     cluster = settled(4, strict=False, quorate=lambda part: 1 in part)
     cluster.partition({1, 3, 4}, {2})

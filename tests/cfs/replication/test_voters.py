@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cfs.scenes import settled, write
 
 
@@ -35,6 +37,7 @@ def test_removed_node_leaves_the_voter_set():
     assert cluster.replica(1).status().writable
 
 
+@pytest.mark.slow
 def test_released_nodes_leave_and_rejoin_the_voter_set():
     """Nodes released by last_man_standing leave the voter set, and join it again when they return."""
     cluster = settled(5, quorate=lambda part: len(part) >= 2)

@@ -54,6 +54,7 @@ def test_stale_node_does_not_continue(restarts: int):
     assert has(cluster, 2, "alone")
 
 
+@pytest.mark.slow
 def test_node_with_the_newest_writes_loses_its_disk():
     """If the only holder of the newest writes returns with an empty disk, the old tree opens only after a recovery."""
     cluster = without_the_newest_writes()
@@ -113,6 +114,7 @@ def split_with_tail() -> ArbitratedCluster:
     raise AssertionError("no split at the right moment")
 
 
+@pytest.mark.slow
 def test_unacknowledged_tail_of_a_majority_loses():
     """Writes acknowledged by half of the data and the arbiter win over an older majority epoch's unfinished writes."""
     cluster = split_with_tail()
@@ -130,6 +132,7 @@ def test_unacknowledged_tail_of_a_majority_loses():
     cluster.finish()
 
 
+@pytest.mark.slow
 def test_hung_disk_of_a_holder_stops_writes():
     """If the disk of one holder fails, the other does not acknowledge writes alone, which nobody else would know."""
     cluster = arbitrated(4)
@@ -259,6 +262,7 @@ def test_half_of_a_transfer_is_no_proof():
     cluster.finish()
 
 
+@pytest.mark.slow
 def test_two_halves_of_four():
     """One half of four continues. After it, any three nodes do, and a half with one of its nodes."""
     cluster = arbitrated(4)
@@ -277,6 +281,7 @@ def test_two_halves_of_four():
     cluster.finish()
 
 
+@pytest.mark.slow
 def test_missing_node_is_removed():
     """While half of the data continues, a missing node can be removed, so that the rest is the whole data."""
     cluster = arbitrated(4)

@@ -170,6 +170,7 @@ def test_any_bytes_decode_or_raise_wire_error(data: bytes) -> None:
         assert run(tree(RAISE), op(Kind.LEASE, PATH, data))[0].result.code is Code.INVALID
 
 
+@pytest.mark.slow
 @given(st.text(max_size=300))
 def test_any_text_survives_as_one_line(text: str) -> None:
     """Any text is stored as one line and read back unchanged."""

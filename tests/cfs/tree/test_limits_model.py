@@ -5,6 +5,7 @@ One of the replicas is regularly restored from an image of the other. The rules 
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -243,5 +244,5 @@ class LimitsMachine(RuleBasedStateMachine):
 
 
 PHASES = (Phase.explicit, Phase.reuse, Phase.generate)  # no shrinking: it takes minutes, and the examples are short
-TestBounded = LimitsMachine.TestCase
+TestBounded = pytest.mark.slow(LimitsMachine.TestCase)
 TestBounded.settings = settings(max_examples=60, stateful_step_count=40, deadline=None, phases=PHASES)

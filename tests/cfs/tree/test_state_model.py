@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
@@ -168,5 +169,5 @@ class StateMachineTest(RuleBasedStateMachine):
         assert self.one.image() == self.two.image()
 
 
-TestStore = StateMachineTest.TestCase
+TestStore = pytest.mark.slow(StateMachineTest.TestCase)
 TestStore.settings = settings(max_examples=40, stateful_step_count=40, deadline=None)

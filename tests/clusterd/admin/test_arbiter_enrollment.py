@@ -21,6 +21,7 @@ __all__ = ["arbiter"]
 NODES = frozenset({b"a" * 32})
 
 
+@pytest.mark.slow
 def test_a_token_enrolls_one_cluster(arbiter: RunningArbiter):
     """The arbiter signs a certificate for the cluster's name. A second use of the token is refused."""
     token = arbiter.token()
@@ -34,6 +35,7 @@ def test_a_token_enrolls_one_cluster(arbiter: RunningArbiter):
     assert "clusterd-qnetd invite" in refused.value.hint
 
 
+@pytest.mark.slow
 def test_a_cluster_reads_the_arbiters_clock(arbiter: RunningArbiter, monkeypatch: pytest.MonkeyPatch):
     """The arbiter's answer contains its time, and its certificate stays the same."""
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), NODES)
@@ -41,6 +43,7 @@ def test_a_cluster_reads_the_arbiters_clock(arbiter: RunningArbiter, monkeypatch
     assert measure_clock("127.0.0.1", arbiter.port, "prod", credentials) == pytest.approx(90.0, abs=5.0)
 
 
+@pytest.mark.slow
 def test_the_first_use_of_a_new_key_revokes_the_previous_one(arbiter: RunningArbiter):
     """Until then, both are valid. Connections with the previous key end."""
     old = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), NODES)
@@ -56,6 +59,7 @@ def test_the_first_use_of_a_new_key_revokes_the_previous_one(arbiter: RunningArb
     assert [line for line in arbiter.log() if "revoked key" in line and "cluster=prod" in line] != []
 
 
+@pytest.mark.slow
 def test_another_cluster_with_the_same_name_is_refused(arbiter: RunningArbiter):
     """The error names the command that allows it. An unused enrollment, for example an interrupted one, is replaced."""
     enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), NODES)
@@ -111,6 +115,7 @@ def test_a_token_takes_over_only_its_own_original_while_that_is_off(arbiter: Run
             check_token(*where, token, former)
 
 
+@pytest.mark.slow
 def test_a_key_is_only_valid_for_its_cluster(arbiter: RunningArbiter):
     """A cluster cannot enroll a key for another name without a token."""
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), NODES)
@@ -118,6 +123,7 @@ def test_a_key_is_only_valid_for_its_cluster(arbiter: RunningArbiter):
         enroll("127.0.0.1", arbiter.port, "other", credentials, NODES)
 
 
+@pytest.mark.slow
 def test_another_arbiter_is_refused(arbiter: RunningArbiter):
     """The arbiter must have the certificate from the token or the authority from the credentials."""
     secret, _, fingerprint = arbiter.token().partition(".")

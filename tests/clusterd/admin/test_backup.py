@@ -103,6 +103,7 @@ def test_a_backup_is_read_as_written(backup: Backup, key: str) -> None:
     assert archive.unpack(encryption.decrypt_with_key(data, key)) == backup
 
 
+@pytest.mark.slow
 def test_a_damaged_backup_is_refused(backup: Backup, key: str) -> None:
     """Wherever a file is cut or one of its bits is flipped, it is refused with a reason."""
     data, rng = encrypted(backup), random.Random(7)
@@ -240,6 +241,7 @@ def test_a_hostile_manifest_causes_a_short_error(backup: Backup, change: dict[st
     assert len(raised.value.message) < 300
 
 
+@pytest.mark.slow
 def test_a_file_that_no_tree_can_hold_is_refused(backup: Backup) -> None:
     with pytest.raises(Failed, match="larger than a cluster's files can be"):
         archive.unpack(archive.pack(replace(backup, files={"x": file("x", 1, bytes((16 << 20) + 1))})))

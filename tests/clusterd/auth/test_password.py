@@ -30,6 +30,7 @@ def test_names_are_no_passwords():
     assert password.find_weakness("Datacenter1!", ["datacenter1"])
 
 
+@pytest.mark.slow
 def test_passwords_of_older_versions_are_recognized():
     """Older versions accepted any password, and their files still work."""
     file = password.password_file("correct horse")

@@ -106,6 +106,7 @@ candidates clusterctl fs cat d
 """
 
 
+@pytest.mark.slow
 def test_bash_quotes_special_characters(node: ServedNode):
     """Names with spaces or dollar signs remain one word, even if they have been partly typed."""
     with Client(node.path) as client:
@@ -131,6 +132,7 @@ clusterctl() {
 """
 
 
+@pytest.mark.slow
 def test_bash_inserts_a_name_as_one_literal_word(node: ServedNode, tmp_path: Path):
     """Other users choose the names. No part of one may run as a command, whatever quotes the user has typed."""
     typed = {

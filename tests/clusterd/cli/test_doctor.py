@@ -47,6 +47,7 @@ def patient(directory: Path, text: str | None = CONFIG, running: bool = True, **
     return found
 
 
+@pytest.mark.slow
 def test_every_check_reports_on_an_empty_host(
     ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ):

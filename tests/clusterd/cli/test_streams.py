@@ -39,6 +39,7 @@ def test_full_stdout_is_a_one_line_error(node: ServedNode, command: str):
     assert done.stderr == "clusterctl: standard output: No space left on device; the command itself succeeded\n"
 
 
+@pytest.mark.slow
 def test_full_stdout_does_not_stop_a_change(node: ServedNode):
     """Commands print before and between their steps. If that fails, the remaining steps must still run."""
     done = shell(node, "$ctl set totem.token 2345 >/dev/full")

@@ -10,6 +10,8 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+import pytest
+
 from clusterd.client import Client
 from tests.clusterd.cli.conftest import Ctl, shaped
 from tests.clusterd.conftest import ServedNode
@@ -52,6 +54,7 @@ def test_quorum_watch_prints_state_and_changes(node: ServedNode):
     assert stream.interrupt() == 0
 
 
+@pytest.mark.slow
 def test_fs_watch_and_events_print_one_object_per_line(node: ServedNode):
     watch, events = Stream(node, "fs", "watch", "--from", "0"), Stream(node, "events", "--follow")
     with Client(node.path) as client:

@@ -47,6 +47,7 @@ def checks_often(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fencing, "CHECK_INTERVAL", 0.0)
 
 
+@pytest.mark.slow
 async def test_pacemaker_gets_the_default_timeouts_of_corosync() -> None:
     """Pacemaker starts on all nodes at the same time, but the configuration changes only once."""
     memory = formed()
@@ -96,6 +97,7 @@ async def test_a_configured_timeout_is_kept() -> None:
     host.fencing.on_leave(FENCER)
 
 
+@pytest.mark.slow
 async def test_a_program_connects_before_there_is_a_quorum() -> None:
     memory = MemoryCluster(3)
     memory.kill(2)
@@ -123,6 +125,7 @@ async def test_a_program_connects_while_a_change_is_on_trial() -> None:
     host.fencing.on_leave(FENCER)
 
 
+@pytest.mark.slow
 async def test_the_timeouts_return_after_a_rollback() -> None:
     """A change is rolled back if a node dies before all have confirmed it. But then, a timeout that is too short
     would be especially dangerous."""

@@ -106,6 +106,7 @@ def test_a_value_may_contain_colons():
     assert parse(b"ring0_addr: fd00::1\n", []).keys == [Key("ring0_addr", "fd00::1", 1)]
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=400))
 def test_parsing_never_raises(text: bytes):
     """Any bytes result in a tree and a list of errors."""
@@ -126,6 +127,7 @@ def plain(section: Section) -> tuple[object, ...]:
     return (section.name, [(k.name, k.value) for k in section.keys], [plain(s) for s in section.sections])
 
 
+@pytest.mark.slow
 @given(st.lists(_sections, max_size=4))
 def test_written_tree_reads_back_equal(sections: list[Section]):
     """Parsing a written tree results in an equal tree, except for line numbers."""
@@ -134,6 +136,7 @@ def test_written_tree_reads_back_equal(sections: list[Section]):
     assert plain(parse(write(root).encode(), problems)) == plain(root) and not problems
 
 
+@pytest.mark.slow
 def test_the_depth_of_a_tree_is_limited():
     """Sections whose path is too long are reported and omitted, so parsing any file takes limited time and memory."""
     problems: list[Problem] = []

@@ -311,6 +311,7 @@ def test_errors_that_only_follow_are_not_reported(old: str, new: str):
     assert len(errors_of(three().replace(old, new, 1))) == 1
 
 
+@pytest.mark.slow
 @given(st.integers(0, len(three())), st.booleans(), st.sampled_from(["", *"x\n#{}: \u00a0\u200b\r"]))
 def test_no_slip_of_one_character_loses_a_node(at: int, replace: bool, character: str):
     """With any character added, replaced or removed, the file has an error or lists all nodes."""
@@ -402,6 +403,7 @@ def test_any_bytes_are_an_error_or_a_configuration(text: bytes):
         assert error.lines
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from(three().splitlines()), max_size=40))
 def test_any_lines_are_an_error_or_a_configuration(lines: list[str]):
     """Loading files made of plausible lines raises nothing but ConfigError."""

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.clusterd.memory import config_text
 
 PROGRAM = """
@@ -22,6 +24,7 @@ HEAVY = {
 }
 
 
+@pytest.mark.slow
 def test_large_packages_are_not_loaded(tmp_path: Path):
     """An idle daemon may use 75 MiB (bench/budgets.py), and has little to spare."""
     config = tmp_path / "corosync.conf"

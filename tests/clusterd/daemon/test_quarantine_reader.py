@@ -25,6 +25,7 @@ def item(node: ServedNode, tmp_path: Path) -> str:
     return found.id
 
 
+@pytest.mark.slow
 async def test_files_are_listed_and_read(node: ServedNode, item: str):
     reader = QuarantineReader(node.path)
     assert {one["path"]: one["present"] for one in (await reader.read(item, ""))["entries"]} == {
@@ -35,6 +36,7 @@ async def test_files_are_listed_and_read(node: ServedNode, item: str):
     assert (await reader.read(item, "text"))["data"] == b"a\n"
 
 
+@pytest.mark.slow
 async def test_unknown_and_large_items_are_refused(node: ServedNode, item: str, monkeypatch: pytest.MonkeyPatch):
     """An id that looks like an option is no option."""
     reader = QuarantineReader(node.path)

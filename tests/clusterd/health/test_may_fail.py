@@ -82,6 +82,7 @@ def test_which_site_may_fail(places: str, sentences: str, sites: list[str]) -> N
     assert fixes == ["clusterctl node set n3 --site NAME"] * ("-" in places)
 
 
+@pytest.mark.slow
 def test_explain_quorum_has_a_row_for_each_site() -> None:
     cluster = at_sites("ABABA")
     report = QuorumReport(status_of(cluster), cluster.hosts[1].node.active_config.config.quorum)
@@ -121,6 +122,7 @@ def test_a_node_that_cannot_reach_the_arbiter_predicts_the_same_as_the_other() -
     assert outlook(cluster, 1) == outlook(cluster, 2) == (sentence, [2], True)
 
 
+@pytest.mark.slow
 def test_an_arbiter_that_cannot_write_is_of_no_use() -> None:
     cluster = ArbitratedCluster(2)
     cluster.run(3.0)

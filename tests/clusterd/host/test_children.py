@@ -18,6 +18,7 @@ STARTS = re.compile(
 )
 
 
+@pytest.mark.slow
 def test_the_daemon_starts_programs_only_through_start_child() -> None:
     """The daemon imports deadlines.py to resolve names; a call of its `run_command` counts as a start."""
     graph = grimp.build_graph(

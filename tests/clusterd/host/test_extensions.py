@@ -8,6 +8,8 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from clusterd.host import extensions
 
 ROOT = Path(__file__).parents[3]
@@ -22,6 +24,7 @@ def test_the_entry_points_are_those_that_python_finds() -> None:
         assert all(map(extensions.load, found.values()))
 
 
+@pytest.mark.slow
 def test_commands_and_pages_work_without_the_package_guests(tmp_path: Path) -> None:
     for package in ("clusterd", "cfs", "quorum", "transport"):
         (tmp_path / package).symlink_to(ROOT / package)

@@ -58,6 +58,7 @@ def test_a_memory_file_keeps_what_is_written():
         os.close(handle)
 
 
+@pytest.mark.slow
 def test_only_this_module_uses_optional_functions():
     """All other code, including tests and benchmarks, also runs with a Python that lacks these functions."""
     using = {

@@ -77,6 +77,7 @@ def test_the_tables_have_every_installed_program() -> None:
     assert set(tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["scripts"]) <= {*SERVICES, *COMMANDS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=[] if name == "clusterd-qnetd" else FULL) for name in (*SERVICES, *COMMANDS)]
 )

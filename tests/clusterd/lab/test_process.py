@@ -70,6 +70,7 @@ def test_kill_and_start_and_kill_again(make: Make):
     assert read_state(lab).pid != pid
 
 
+@pytest.mark.slow
 def test_stop_waits_for_the_end(make: Make):
     """`stop` waits until the daemon has shut down cleanly and its exit status is known."""
     lab = make("trap 'sleep 0.3; exit 0' TERM; while :; do sleep 0.05; done")
@@ -111,6 +112,7 @@ def test_pause_and_resume(make: Make, monkeypatch: pytest.MonkeyPatch):
         actions.pause(lab, [1])
 
 
+@pytest.mark.slow
 def test_a_recycled_pid_is_never_signalled(make: Make):
     """A process with the recorded pid but another start time is never signalled."""
     lab = make("exec sleep 60")
@@ -133,6 +135,7 @@ def test_a_dead_keeper_leaves_the_exit_unknown(make: Make, monkeypatch: pytest.M
     assert read_state(lab) == process.ProcessState("failed", None, None)
 
 
+@pytest.mark.slow
 def test_down_kills_a_daemon_that_ignores_sigterm(make: Make, monkeypatch: pytest.MonkeyPatch):
     """`down` kills a daemon that ignores SIGTERM, and keeps the directory only with --keep."""
     monkeypatch.setattr(actions, "KILL_AFTER", 0.2)

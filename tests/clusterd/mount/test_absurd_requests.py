@@ -102,6 +102,7 @@ def test_each_request_has_one_answer(seed: int) -> None:
     assert mount.answers == dict.fromkeys(expected, 1)
 
 
+@pytest.mark.slow
 def test_uncommitted_data_has_a_limit() -> None:
     """Writes fail with ENOSPC when many open files hold too much uncommitted data."""
     store = Store()

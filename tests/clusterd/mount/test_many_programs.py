@@ -148,6 +148,7 @@ class PlannedWorld(World):
         mount.pump()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_are_fast(1, range(8)))
 def test_no_program_notices_a_restart(seed: int) -> None:
     world = PlannedWorld(seed)
@@ -156,6 +157,7 @@ def test_no_program_notices_a_restart(seed: int) -> None:
     assert world.handovers > 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_every_answer_is_right(seed: int) -> None:
     check_answers(World(seed))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -34,6 +35,7 @@ def committed(buffer: WriteBuffer, now: bytes) -> bytes:
     return now
 
 
+@pytest.mark.slow
 @given(DATA, EDITS)
 def test_single_writer_is_committed_as_it_sees_the_file(before: bytes, edits: list[tuple[int, bytes] | int]) -> None:
     """Without other writers, any sequence of writes and size changes is committed as the program sees it."""
@@ -71,6 +73,7 @@ def test_appended_data_goes_to_the_current_end(before: bytes, writes: list[bytes
     assert (bytes(buffer.content), committed(buffer, now)) == (before + b"".join(writes), now + b"".join(writes))
 
 
+@pytest.mark.slow
 @given(DATA, DATA, st.binary(max_size=50))
 def test_truncated_file_replaces_all(before: bytes, data: bytes, now: bytes) -> None:
     """Committing a file that was opened with O_TRUNC replaces its whole content."""

@@ -42,6 +42,7 @@ def ways(count: int) -> list[ProbePath]:
     return [ProbePath(f"n{number}", 0, (f"10.0.0.{number}", 5405)) for number in range(2, 2 + count)]
 
 
+@pytest.mark.slow
 async def test_both_ends_report_a_measurement():
     """The results are in the order of the paths. With `once`, the listener stops after the measurement."""
     pair = Pair()

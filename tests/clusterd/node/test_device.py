@@ -41,6 +41,7 @@ def test_the_survivor_of_two_nodes_is_writable_within_two_seconds() -> None:
     assert cluster.writable() == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parts", [((1,), (2,)), ((1, 2), (3, 4)), ((1, 2, 3), (4,))])
 def test_only_one_part_of_a_split_cluster_is_quorate(parts: tuple[tuple[int, ...], ...]) -> None:
     """No two rings are quorate at the same time. After two seconds, one part is writable."""
@@ -74,6 +75,7 @@ def test_a_node_that_joined_before_the_device_was_set_up_can_continue() -> None:
     assert cluster.writable() == [2]
 
 
+@pytest.mark.slow
 def test_an_empty_node_joins_without_further_rings() -> None:
     """Only a node with half of the data needs a new ring to prove that it has it."""
     cluster = together(2, votes=0)
@@ -118,6 +120,7 @@ def test_nobody_loses_a_majority_of_the_nodes_with_the_arbiter() -> None:
             assert cluster.writable() == [1, 2]
 
 
+@pytest.mark.slow
 def test_a_single_node_survives_a_restart_of_the_arbiter() -> None:
     """The vote outlasts the connection, and the new process knows from its record who had it."""
     cluster = together(2)
@@ -134,6 +137,7 @@ def test_a_single_node_survives_a_restart_of_the_arbiter() -> None:
     assert cluster.writable() == []
 
 
+@pytest.mark.slow
 def test_one_connection_to_the_arbiter_suffices_for_a_part() -> None:
     """Node 2 has no connection to the arbiter and counts the vote of node 1 (S4)."""
     cluster = together(4)
@@ -218,6 +222,7 @@ def test_a_corosync_qnetd_serves_the_nodes() -> None:
     assert cluster.writable() == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [2, 4])
 def test_a_corosync_qnetd_chooses_one_half(nodes: int) -> None:
     """No two rings are quorate at the same time, also while the arbiter moves its vote."""

@@ -26,6 +26,7 @@ class EightLinks(MemoryCluster):
             )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["passive", "active", "rr"])
 def test_messages_survive_the_failure_of_seven_links(mode: str) -> None:
     """Every node delivers each message once, in the same order, while seven of eight links fail one after the other."""

@@ -12,6 +12,7 @@ SECONDS = 3.0
 PAUSE = 0.003  # seconds without input after which the next one counts as a new burst
 
 
+@pytest.mark.slow
 def test_an_idle_node_works_in_14_bursts_per_second(monkeypatch: pytest.MonkeyPatch):
     """The first wake-up after a pause costs most, because the caches are cold."""
     cluster = MemoryCluster(3, config_text(3, links=2))

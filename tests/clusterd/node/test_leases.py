@@ -148,6 +148,7 @@ def set_disk_error(memory: MemoryCluster, node: int, trouble: str | None = "No s
     memory.run(0.1)
 
 
+@pytest.mark.slow
 def test_a_node_with_a_full_disk_can_release_its_leases() -> None:
     """A node with a full disk releases its leases through the others, without repeating the release constantly."""
     memory = make_cluster()

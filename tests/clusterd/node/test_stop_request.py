@@ -20,6 +20,7 @@ def test_an_invalid_request_is_rejected(payload: bytes):
         decode(1, payload)
 
 
+@pytest.mark.slow
 def test_requests_do_not_pile_up_while_the_ring_is_interrupted():
     memory = MemoryCluster(2)
     memory.run(3.0)

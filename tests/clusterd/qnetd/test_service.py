@@ -38,6 +38,7 @@ RUN = "import sys; from clusterd.qnetd import __main__; sys.exit(__main__.main(s
 HEAVY = {"msgpack", "pydantic", "uvloop"}
 
 
+@pytest.mark.slow
 def test_the_service_loads_no_heavy_packages():
     """The process has to stay below 45 MiB. tests/live/arbiter/test_arbiter_service.py measures it."""
     program = "import sys, clusterd.qnetd.__main__, clusterd.qnetd.service\n"
@@ -46,6 +47,7 @@ def test_the_service_loads_no_heavy_packages():
     assert {name.partition(".")[0] for name in done.stdout.split()} & HEAVY == set()
 
 
+@pytest.mark.slow
 def test_tls_may_begin_in_the_same_segment_as_starttls(arbiter: RunningArbiter):
     """The first bytes of TLS arrive together with the message before it, in pieces of any size."""
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -88,6 +90,7 @@ def test_garbage_costs_one_log_line(arbiter: RunningArbiter):
     assert [line for line in arbiter.log() if "Traceback" in line] == []
 
 
+@pytest.mark.slow
 def test_strangers_do_not_replace_a_node_of_another_address(arbiter: RunningArbiter):
     """A node that has not finished its handshake keeps its connection while two other hosts open many."""
     request = encode(Message(MessageKind.PREINIT, seq=1, cluster="prod"))
@@ -113,6 +116,7 @@ def test_a_stranger_may_send_little(arbiter: RunningArbiter):
     assert "arbiter: too many messages address=127.0.0.1" in arbiter.log()
 
 
+@pytest.mark.slow
 def test_a_node_that_does_not_read_is_disconnected(arbiter: RunningArbiter):
     """The arbiter keeps a limited number of bytes for each connection."""
     arbiter.stop()
@@ -129,6 +133,7 @@ def test_a_node_that_does_not_read_is_disconnected(arbiter: RunningArbiter):
     assert "connection closed: the node does not read its messages address=127.0.0.1" in arbiter.log()
 
 
+@pytest.mark.slow
 def test_a_busy_port_is_named(arbiter: RunningArbiter):
     """The log has one line, with the command that finds the other program."""
     options = "--state", str(arbiter.folder / "other"), "--port", str(arbiter.port)
@@ -139,6 +144,7 @@ def test_a_busy_port_is_named(arbiter: RunningArbiter):
     assert f"port {arbiter.port}: Address already in use; to find the program" in line
 
 
+@pytest.mark.slow
 def test_an_internal_error_ends_the_process(arbiter: RunningArbiter):
     """The state may be inconsistent, and votes depend on it. systemd starts the service again."""
     arbiter.stop()
@@ -151,6 +157,7 @@ def test_an_internal_error_ends_the_process(arbiter: RunningArbiter):
     assert "TypeError: 'NoneType' object is not callable" in arbiter.log()[-1]
 
 
+@pytest.mark.slow
 def test_a_restart_keeps_clusters_and_tokens(arbiter: RunningArbiter):
     """The service ends cleanly. Then its certificate, the enrolled clusters and unused tokens are the same."""
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), frozenset())
@@ -162,6 +169,7 @@ def test_a_restart_keeps_clusters_and_tokens(arbiter: RunningArbiter):
     enroll("127.0.0.1", arbiter.port, "other", token, frozenset())
 
 
+@pytest.mark.slow
 def test_a_cluster_is_forgotten(arbiter: RunningArbiter):
     """Its keys are revoked, and another cluster can have its name."""
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), frozenset())
@@ -173,6 +181,7 @@ def test_a_cluster_is_forgotten(arbiter: RunningArbiter):
         arbiter.ask("forget", cluster="prod")
 
 
+@pytest.mark.slow
 def test_invalid_requests_are_refused(arbiter: RunningArbiter):
     """A request that is not valid gets an error, and the service continues."""
     for line in (b"", b"\n", b"[]\n", b"{}\n", b'{"request": "sign"}\n', b"[" * 60000 + b"\n"):
@@ -185,6 +194,7 @@ def test_invalid_requests_are_refused(arbiter: RunningArbiter):
         assert arbiter.ask("status")["port"] == arbiter.port
 
 
+@pytest.mark.slow
 def test_the_disk_fails(arbiter: RunningArbiter):
     """An enrollment that cannot be stored fails with the reason, and the token stays valid."""
     token = arbiter.token()
@@ -225,6 +235,7 @@ os.fsync = fsync
     assert not any("unreadable" in line for line in arbiter.log())
 
 
+@pytest.mark.slow
 def test_the_end_of_tls_is_answered(arbiter: RunningArbiter):
     """A node that disconnects waits for the answer. Until then, its connection would stay in the cluster."""
     credentials = enroll("127.0.0.1", arbiter.port, "prod", arbiter.token(), frozenset())
@@ -235,6 +246,7 @@ def test_the_end_of_tls_is_answered(arbiter: RunningArbiter):
         assert connection.unwrap().recv(1) == b""
 
 
+@pytest.mark.slow
 def test_damaged_certificates_are_named(arbiter: RunningArbiter):
     """The log has the file's name, and what to do."""
     arbiter.stop()
@@ -247,6 +259,7 @@ def test_damaged_certificates_are_named(arbiter: RunningArbiter):
     assert f"{path} is damaged: restore it from a backup" in done.stderr
 
 
+@pytest.mark.slow
 def test_one_cluster_cannot_take_all_connections(arbiter: RunningArbiter):
     """Its key lets a host open many without introducing itself as a node. Other clusters still have theirs."""
     arbiter.stop()
@@ -267,6 +280,7 @@ def is_answered(connection: ssl.SSLSocket) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_a_local_user_who_does_not_read_is_disconnected(arbiter: RunningArbiter):
     """Otherwise, any local user could use up the descriptors, which nodes need."""
     arbiter.stop()

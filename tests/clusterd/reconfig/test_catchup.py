@@ -1,5 +1,6 @@
 """Transfer of the active configuration to a node outside the ring (clusterd/reconfig/catchup.py)."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -29,6 +30,7 @@ def replies_of(
     return messages_of(node)
 
 
+@pytest.mark.slow
 def test_a_node_that_was_off_while_another_was_added_rejoins() -> None:
     """A node without a new member's keys gets the active configuration from another member, and joins."""
     memory = MemoryCluster(3)

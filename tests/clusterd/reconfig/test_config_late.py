@@ -2,6 +2,8 @@
 
 from itertools import product
 
+import pytest
+
 from clusterd.reconfig.agreement import ChangeKind
 from tests.clusterd.memory import MemoryCluster, config_text
 
@@ -25,6 +27,7 @@ def quorate_nodes(memory: MemoryCluster) -> list[int]:
     return [n for n, host in sorted(memory.hosts.items()) if host.alive and host.node.quorate(memory.now)]
 
 
+@pytest.mark.slow
 def test_a_returning_node_forms_no_second_quorum():
     """Two of six nodes are not quorate, even though the returning node's old text lists only three nodes."""
     memory = make_grown_cluster()
@@ -51,6 +54,7 @@ def test_a_misspelled_node_does_not_keep_a_returning_node_from_the_active_text()
     assert active.activate(text) is not None
 
 
+@pytest.mark.slow
 def test_a_newer_file_on_one_node_needs_a_reload():
     """No membership change activates a file that only one node started with, because the others never agreed to it."""
     memory = MemoryCluster(3)

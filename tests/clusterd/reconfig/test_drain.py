@@ -57,6 +57,7 @@ def test_a_node_takes_writes_after_its_removal_was_refused() -> None:
     assert events_of_node_3(memory, Outcome)
 
 
+@pytest.mark.slow
 def test_a_node_is_drained_when_its_interrupted_removal_is_completed() -> None:
     """All members drain the removed node when they complete a removal that a network failure interrupted."""
     memory = MemoryCluster(4)

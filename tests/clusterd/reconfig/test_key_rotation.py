@@ -29,6 +29,7 @@ def make_cluster(nodes: int = 3) -> MemoryCluster:
     return memory
 
 
+@pytest.mark.slow
 def test_a_rotation_replaces_the_key_on_all_nodes():
     """All nodes use the new key after a rotation, and retire the old one 30 seconds later."""
     memory = make_cluster()
@@ -56,6 +57,7 @@ def test_a_failed_rotation_does_not_block_the_next():
     assert live_generations(memory, 1) == live_generations(memory, 2) == [1, 3]
 
 
+@pytest.mark.slow
 def test_simultaneous_rotations_do_not_split_the_cluster():
     """After two simultaneous rotations all nodes use the same key, and a later rotation works."""
     memory = make_cluster()
@@ -85,6 +87,7 @@ def test_a_removal_rotates_the_cluster_key():
     assert [memory.hosts[n].node.endpoint.security.current_key.generation for n in (1, 2, 3)] == [2, 2, 1]
 
 
+@pytest.mark.slow
 def test_the_key_is_replaced_after_each_of_two_removals():
     """After two removals in a row the cluster uses a key that neither of the removed nodes has."""
     memory = make_cluster(4)
@@ -99,6 +102,7 @@ def test_the_key_is_replaced_after_each_of_two_removals():
     assert current[0] == current[1] >= 3
 
 
+@pytest.mark.slow
 def test_a_member_that_was_off_during_a_removal_causes_a_rotation():
     """When a member that was off during a removal returns, the key is replaced again, because the removed node may have
     got it from that member (docs/reference/guarantees.md, X2)."""

@@ -37,6 +37,7 @@ def change(memory: MemoryCluster, at: int, what: str) -> None:
     memory.run(1.0)
 
 
+@pytest.mark.slow
 def test_a_version_is_not_used_again() -> None:
     """Nodes 2 and 3 cannot use version 2 for another text, and adopt the first one when node 1 returns."""
     memory = change_without_node_3("first")
@@ -48,6 +49,7 @@ def test_a_version_is_not_used_again() -> None:
     assert texts == [config_text(3, version=2, extra="# first")] * 3
 
 
+@pytest.mark.slow
 def test_a_second_key_does_not_keep_the_other_nodes_out() -> None:
     """Nodes 2 and 3 cannot replace the cluster key, and get the newest one when node 1 returns."""
     memory = change_without_node_3("key")

@@ -104,6 +104,7 @@ def test_the_key_is_rotated_even_if_all_nodes_restart() -> None:
     assert key_generations(memory, 1, 2) == [2, 2]
 
 
+@pytest.mark.slow
 def test_a_member_without_the_record_rotates_the_key() -> None:
     """The lowest member replaces the cluster key even if only another member has a record of the removal."""
     memory = make_cluster_after_removal(4)
@@ -161,6 +162,7 @@ def test_no_option_keeps_a_removed_node_quorate() -> None:
     assert verdicts(memory, 1, 2) == [True, False]
 
 
+@pytest.mark.slow
 def test_a_majority_is_not_stopped_by_its_removal() -> None:
     """A majority stays quorate if a disconnected node has removed its members after `clusterctl expected 1`."""
     memory = MemoryCluster(3)

@@ -67,6 +67,7 @@ def test_a_tree_that_was_never_mounted_gets_no_copy() -> None:
     assert copies(memory) == {b"notes about corosync.conf"}
 
 
+@pytest.mark.slow
 def test_the_copy_is_written_once() -> None:
     """The lowest member writes the copy with a single operation."""
     memory = make_mounted_cluster()
@@ -108,6 +109,7 @@ def test_the_next_member_writes_the_copy_if_the_lowest_is_dead() -> None:
     assert memory.hosts[3].node.replica.state.stat(CONFIGURATION).writer == 2
 
 
+@pytest.mark.slow
 def test_a_newer_file_on_one_node_does_not_reach_the_tree() -> None:
     """A node that starts with a newer configuration than the others does not write it to the tree."""
     memory = make_mounted_cluster()

@@ -331,6 +331,7 @@ def test_an_encoded_record_can_be_decoded() -> None:
             decode(data)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 4), st.binary(max_size=60)), max_size=8))
 def test_arbitrary_messages_raise_nothing(payloads: list[tuple[int, bytes]]) -> None:
     """No message from a peer makes the core raise an exception."""

@@ -50,6 +50,7 @@ def is_whole(memory: MemoryCluster) -> bool:
     return same and all(node.quorate(memory.now) and len(node.endpoint.srp.members) == len(nodes) for node in nodes)
 
 
+@pytest.mark.slow
 def test_new_addresses_that_work_are_kept() -> None:
     """A change to working addresses is kept within four seconds."""
     memory = make_cluster()
@@ -60,6 +61,7 @@ def test_new_addresses_that_work_are_kept() -> None:
     assert versions(memory) == [2, 2, 2] and is_whole(memory)
 
 
+@pytest.mark.slow
 def test_a_network_that_one_node_cannot_reach_is_rolled_back() -> None:
     """If one node cannot use the new addresses, all nodes return to the old text after the deadline."""
     memory = make_cluster()
@@ -75,6 +77,7 @@ def test_a_network_that_one_node_cannot_reach_is_rolled_back() -> None:
     assert ended.reasons == ("no contact with n3",) and ended.seconds == 60
 
 
+@pytest.mark.slow
 def test_a_network_that_does_not_exist_is_rolled_back() -> None:
     """If no node can use the new addresses, all of them return to the old ones and agree on the rollback."""
     memory = make_cluster(5)
@@ -86,6 +89,7 @@ def test_a_network_that_does_not_exist_is_rolled_back() -> None:
     assert versions(memory) == [3] * 5 and is_whole(memory)
 
 
+@pytest.mark.slow
 def test_a_rollback_may_resolve_host_names_first(monkeypatch: pytest.MonkeyPatch) -> None:
     """A node rolls back as soon as it has resolved the host names of the previous text."""
     memory = make_cluster()
@@ -103,6 +107,7 @@ def test_a_rollback_may_resolve_host_names_first(monkeypatch: pytest.MonkeyPatch
     assert versions(memory) == [3, 3, 3] and is_whole(memory) and len(asked) >= 3
 
 
+@pytest.mark.slow
 def test_a_new_link_that_does_not_come_up_is_rolled_back() -> None:
     """A new link that does not come up is rolled back, although the ring works over the old one."""
     memory = make_cluster()
@@ -116,6 +121,7 @@ def test_a_new_link_that_does_not_come_up_is_rolled_back() -> None:
     assert [len(ended_trials(memory, node)) for node in (1, 2, 3)] == [1, 1, 1]
 
 
+@pytest.mark.slow
 def test_a_link_that_was_down_before_is_not_required() -> None:
     """A change is kept although a link is down, if it was down before the change."""
     memory = MemoryCluster(3, config_text(3, links=2))
@@ -126,6 +132,7 @@ def test_a_link_that_was_down_before_is_not_required() -> None:
     assert ended_trials(memory, 1)[0].kept
 
 
+@pytest.mark.slow
 def test_the_last_working_link_to_a_member_cannot_be_removed() -> None:
     """A change is refused if it removes the only link over which another member is reachable."""
     memory = MemoryCluster(3, config_text(3, links=2))
@@ -138,6 +145,7 @@ def test_the_last_working_link_to_a_member_cannot_be_removed() -> None:
     assert change_config(memory, config_text(3, version=2)) == [] and versions(memory) == [2, 2, 2]
 
 
+@pytest.mark.slow
 def test_the_last_working_link_between_other_members_cannot_be_removed() -> None:
     """A change is refused if it removes the only link over which two other members reach each other."""
     memory = MemoryCluster(3, config_text(3, links=2))
@@ -148,6 +156,7 @@ def test_the_last_working_link_between_other_members_cannot_be_removed() -> None
     assert len(reasons) == 1 and "none of the remaining links is up" in reasons[0] and versions(memory) == [1, 1, 1]
 
 
+@pytest.mark.slow
 def test_a_node_that_died_during_a_trial_rejoins() -> None:
     """A node that died during a trial finds the others over the old addresses after they have rolled back."""
     memory = make_cluster()
@@ -162,6 +171,7 @@ def test_a_node_that_died_during_a_trial_rejoins() -> None:
     assert versions(memory) == [3, 3, 3] and is_whole(memory)
 
 
+@pytest.mark.slow
 def test_a_second_change_waits_for_the_confirmation_of_the_first() -> None:
     """A second change during a trial without problems becomes active once the first one is confirmed."""
     memory = make_cluster()
@@ -181,6 +191,7 @@ def test_a_second_change_is_refused_while_a_node_is_missing() -> None:
         change_config(memory, config_text(3, version=3, totem=SLOWEST))
 
 
+@pytest.mark.slow
 def test_a_change_can_be_rolled_back_during_its_trial() -> None:
     """During a trial, the previous text is accepted immediately, with any version."""
     memory = make_cluster()
@@ -201,6 +212,7 @@ def test_a_change_of_the_node_list_gets_no_trial() -> None:
     assert not any(isinstance(event, TrialStarted) for event in memory.hosts[1].events)
 
 
+@pytest.mark.slow
 def test_a_change_of_the_devices_votes_gets_no_trial() -> None:
     """These votes change in steps of one vote. A trial of each step would delay a new node for half a minute."""
     memory = ArbitratedCluster(4, votes=3)
@@ -231,6 +243,7 @@ def test_a_member_of_an_older_version_prevents_trials(monkeypatch: pytest.Monkey
     assert versions(memory) == [2, 2, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [2, 3])
 def test_a_node_that_already_has_the_settings_takes_part_in_the_trial(version: int) -> None:
     """A node that started with the new settings confirms them with the others once they are active everywhere.
@@ -283,6 +296,7 @@ def test_a_change_that_the_other_half_missed_is_tried_by_both(author: int, trial
     assert [ended_trials(memory, node)[-1].kept for node in (1, 2)] == [True, True]
 
 
+@pytest.mark.slow
 def test_a_failed_change_that_the_other_half_missed_is_rolled_back() -> None:
     """If one half missed a change that was not confirmed in time, both halves return to the settings before it."""
     memory = change_alone(1, 0.0, off=70.0)

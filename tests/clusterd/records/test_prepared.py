@@ -470,6 +470,7 @@ def test_a_damaged_file_raises_wire_error(data: bytes) -> None:
         decode(b"\x01" + data)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 2**64 - 1), st.lists(promises, max_size=4))
 def test_an_encoded_file_can_be_decoded(since: int, held: list[PreparedChange]) -> None:
     """A decoded file has the content that was encoded, and truncated data is refused."""

@@ -64,6 +64,7 @@ def cut_at(monkeypatch: pytest.MonkeyPatch, step: int) -> None:
         monkeypatch.setattr(Path, name, counted(getattr(Path, name)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("standalone", [True, False])
 def test_an_interruption_at_any_step_can_be_undone(tmp_path: Path, standalone: bool):
     """The previous files are restored, even if the restoration is interrupted several times."""

@@ -44,6 +44,7 @@ def test_a_standalone_host_is_not_advised_to_grow():
     assert suggest_growth(status_of(1, cluster={"standalone": True})) == ""
 
 
+@pytest.mark.slow
 def test_three_ways_lead_out_of_a_loss_of_quorum(node: ServedNode):
     """The harmless one comes first. The dangerous ones need a promise, or a terminal."""
     node.run_in_loop(lambda: (node.backend.members.remove(2), node.backend.members.remove(3)))
@@ -103,6 +104,7 @@ def test_a_cluster_without_an_arbiter_has_none_to_describe():
     assert describe_arbiter(status_of(3)) is None
 
 
+@pytest.mark.slow
 def test_the_dialog_has_the_settings_of_the_present_arbiter(node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """An arbiter that was set up with lms is set up with lms again."""
     status = node.backend.status

@@ -5,12 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+import pytest
 from anyio.from_thread import start_blocking_portal
 
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.browser import Browser, FakeUsers
 
 
+@pytest.mark.slow
 def test_findings_are_shown_worst_first_and_skipped_checks_with_their_reason(serve: Callable[..., ServedNode]):
     browser = Browser(serve(users=FakeUsers()).path)
     with start_blocking_portal() as browser.portal:  # one event loop for all requests, so that the command continues

@@ -75,6 +75,7 @@ def test_a_value_that_is_not_in_the_list_counts_as_none():
     assert not dialog.filled({"K": "9"}, submitted=True).is_complete
 
 
+@pytest.mark.slow
 def test_a_preview_shows_the_effect_and_changes_nothing(node: ServedNode):
     page = Browser(node.path).get("/change/votes?NODE=n2")
     assert "clusterctl node set n2 --votes 1" in page.text and 'class="output"' in page.text
@@ -104,6 +105,7 @@ def test_viewers_cannot_run_a_command(node: ServedNode):
     assert started.status_code == 403
 
 
+@pytest.mark.slow
 def test_the_output_belongs_to_the_user_who_ran_the_command(node: ServedNode):
     browser = Browser(node.path)
     address = browser.post("/change/remove-node", data={"NODE": "n2", "run": "yes"}).headers["location"]
@@ -111,6 +113,7 @@ def test_the_output_belongs_to_the_user_who_ran_the_command(node: ServedNode):
     assert Browser(node.path, user="anna").get(address).status_code == 404
 
 
+@pytest.mark.slow
 def test_a_command_does_not_run_without_the_promise(node: ServedNode):
     """Only the user can know that the missing nodes are switched off."""
     browser = Browser(node.path)

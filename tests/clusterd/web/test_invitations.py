@@ -37,6 +37,7 @@ def invite(browser: Browser) -> str:
     return answer.headers["location"]
 
 
+@pytest.mark.slow
 def test_r059_the_page_shows_what_a_new_host_must_know(node: ServedNode):
     """The whole command with its token, and the join information with address and fingerprint."""
     browser = Browser(node.path)
@@ -48,12 +49,14 @@ def test_r059_the_page_shows_what_a_new_host_must_know(node: ServedNode):
     assert page.headers["cache-control"] == "no-store" and token not in str(page.url)
 
 
+@pytest.mark.slow
 def test_the_page_of_a_new_host_accepts_the_command(node: ServedNode):
     browser = Browser(node.path)
     found = COMMAND.search(browser.get(invite(browser)).text)
     assert found and find_invitation(found[0]) == ("127.77.0.1", found[1])
 
 
+@pytest.mark.slow
 def test_only_its_creator_sees_a_token(node: ServedNode):
     address = invite(Browser(node.path))
     assert "--token-file" not in Browser(node.path, user="anna").get(address).text
@@ -63,6 +66,7 @@ def test_viewers_cannot_invite(node: ServedNode):
     assert Browser(node.path, user="anna").post("/invitations").status_code == 403
 
 
+@pytest.mark.slow
 def test_an_open_page_loses_the_token_when_it_expires(node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     browser = Browser(node.path)
     address = invite(browser)
@@ -72,6 +76,7 @@ def test_an_open_page_loses_the_token_when_it_expires(node: ServedNode, monkeypa
     assert "has expired" in parts["invitation"][1] and "--token-file" not in str(parts)
 
 
+@pytest.mark.slow
 def test_the_page_shows_the_new_node(node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """The used token disappears, and a link leads to the node."""
     browser = Browser(node.path)
@@ -87,6 +92,7 @@ def test_the_page_shows_the_new_node(node: ServedNode, monkeypatch: pytest.Monke
     assert "n4 has joined" in text and 'href="/nodes/n4"' in text and token not in text
 
 
+@pytest.mark.slow
 def test_the_history_does_not_contain_the_token(node: ServedNode):
     browser = Browser(node.path)
     token = COMMAND.findall(browser.get(invite(browser)).text)[0]

@@ -19,6 +19,7 @@ def node(serve: Callable[..., ServedNode]) -> ServedNode:
     return serve(users=FakeUsers())
 
 
+@pytest.mark.slow
 def test_an_online_node_is_removed_only_on_request(node: ServedNode):
     browser, address = Browser(node.path), "/change/remove-node?NODE=n3"
     assert "n3 is still online" in browser.get(address).text
@@ -26,6 +27,7 @@ def test_an_online_node_is_removed_only_on_request(node: ServedNode):
     assert browser.post(address, data={"NODE": "n3", "--leave": "yes", "run": "yes"}).status_code == 303
 
 
+@pytest.mark.slow
 def test_the_removal_of_an_offline_node_needs_one_more_click(node: ServedNode):
     """The dialog has no fields left to fill in, and shows which nodes may fail afterward."""
     node.backend.members = [1, 2]

@@ -46,6 +46,7 @@ def test_every_setting_is_a_known_key():
     assert [convert(one.key) for one in SETTINGS] == [one.key for one in SETTINGS]
 
 
+@pytest.mark.slow
 def test_a_setting_is_changed_with_a_command(node: ServedNode):
     page = Browser(node.path).get("/change/setting?KEY=totem.confirm").text
     assert "clusterctl config set totem.confirm 60" in page
@@ -55,6 +56,7 @@ def test_a_setting_is_changed_with_a_command(node: ServedNode):
     )
 
 
+@pytest.mark.slow
 def test_a_new_token_is_shown_once(node: ServedNode):
     """It is not among the outputs of commands, which a page could show again."""
     browser = Browser(node.path)
@@ -67,6 +69,7 @@ def test_a_new_token_is_shown_once(node: ServedNode):
     assert "grafana" in listed and "grafana:" not in listed
 
 
+@pytest.mark.slow
 def test_a_password_never_reaches_a_page(node: ServedNode):
     form = {"NAME": "carla", "--role": "viewer", "--password-file": SECRET, "run": "yes"}
     browser = Browser(node.path)

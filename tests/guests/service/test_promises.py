@@ -56,6 +56,7 @@ def test_a_typo_in_the_file_of_a_protected_guest_is_reported_until_it_is_fixed(r
     assert problems(rack) == {}
 
 
+@pytest.mark.slow
 def test_a_protected_guest_is_reported_once_its_last_standby_is_unable(rack: Rack) -> None:
     rack.start_protected()
     supervise(rack)
@@ -66,6 +67,7 @@ def test_a_protected_guest_is_reported_once_its_last_standby_is_unable(rack: Rac
     assert "it has no watchdog" in text and "n3: only 100.0 MiB of memory are free" in text
 
 
+@pytest.mark.slow
 def test_standbys_need_memory_for_all_guests_of_a_node_together(rack: Rack) -> None:
     start_protected(rack, 100, 101, 102)
     supervise(rack)
@@ -92,6 +94,7 @@ def test_memory_must_suffice_in_any_order_of_restarts(needs: dict, free: dict[st
     assert duties.find_crowded_out(needs, free) == at_risk
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("memory", "owners"), [(1000, ["n2", "n3"]), (100, ["n1", "n2"])])
 def test_restarts_do_not_share_the_same_free_memory(rack: Rack, memory: int, owners: list[str]) -> None:
     """The host counts a guest's memory only once the guest uses it."""
@@ -109,6 +112,7 @@ def test_a_node_whose_service_is_not_running_is_no_standby(rack: Rack) -> None:
     assert "n2: clusterd-guests is not running" in problems(rack)["guest_no_standby"]
 
 
+@pytest.mark.slow
 def test_a_failed_thaw_is_repeated_while_the_copy_goes_on(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
     async def copy() -> None:
         async with rack.n1.host.occupy(100, "it is being backed up") as activity:
@@ -180,6 +184,7 @@ def test_a_restart_obeys_a_restriction(rack: Rack, nodes: tuple[str, ...], owner
 RELATIONS = [("together", "n2", "n2"), ("together", "n3", "n3"), ("apart", "n2", "n3"), ("apart", "n3", "n2")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "other", "owner"), RELATIONS)
 def test_a_restart_prefers_the_node_that_breaks_no_rule(rack: Rack, kind: str, other: str, owner: str) -> None:
     rack.start_protected()
@@ -190,6 +195,7 @@ def test_a_restart_prefers_the_node_that_breaks_no_rule(rack: Rack, kind: str, o
     assert rack.owner() == owner
 
 
+@pytest.mark.slow
 def test_apart_never_prevents_a_restart(rack: Rack) -> None:
     rack.start_protected()
     supervise(rack)
@@ -217,6 +223,7 @@ def test_guests_that_belong_together_leave_for_the_node_that_has_room_for_both(r
     assert begin(rack, "n1") == [("moved", "n3", False)] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("allowed", ["n2", "n3"])
 @pytest.mark.parametrize("fails", [False, True])
 def test_guests_that_belong_together_go_where_both_are_allowed(rack: Rack, allowed: str, fails: bool) -> None:

@@ -49,6 +49,7 @@ def test_the_survivor_is_writable_within_two_seconds(arbitrated: Cluster) -> Non
     assert arbitrated.status(1)["qdevice"]["witness"]["holders"] == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_a_node_without_the_newest_writes_stays_read_only(arbitrated: Cluster) -> None:
     """Node 1 wrote alone and died. The arbiter refuses node 2, until node 1 returns."""

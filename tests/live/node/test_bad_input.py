@@ -126,6 +126,7 @@ def test_hostile_datagrams_are_counted_and_dropped(three: Cluster) -> None:
     assert "Traceback" not in cluster.log(1)
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_hostile_bytes_on_the_local_socket_affect_no_other_client(lab: Make) -> None:
     """Garbage, oversized and incomplete frames on the local socket do not affect other clients."""

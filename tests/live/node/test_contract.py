@@ -242,6 +242,7 @@ def is_sorted_by(rows: list[Any], *keys: str) -> bool:
     return order == sorted(order)
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_status_commands(cluster: Cluster) -> None:
     """The status commands print the promised fields, and lists are sorted by id."""
@@ -285,6 +286,7 @@ def test_problems_of_all_nodes(cluster: Cluster) -> None:
     wait_until(lambda: found(1) == [], "no problem again")
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_file_commands(cluster: Cluster) -> None:
     """The file commands print the promised fields, and each change increases the revision by one."""
@@ -339,6 +341,7 @@ def test_errors(cluster: Cluster, line: str, status: int, code: str) -> None:
     assert run_command(cluster, line, ERROR, status)["error"]["code"] == code
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_same_revision_is_same_digest(cluster: Cluster) -> None:
     """Two synced nodes have the same digest if and only if they have the same revision."""

@@ -49,6 +49,7 @@ class Listener(threading.Thread):
             self.problem = error
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_members_on_all_nodes_receive_the_same_order(three: Cluster) -> None:
     """Members on three nodes that send at the same time receive all messages once and in the same order."""
@@ -74,6 +75,7 @@ def test_members_on_all_nodes_receive_the_same_order(three: Cluster) -> None:
         assert own == [b"%d/%d" % (node, n) for n in range(BATCH * BATCHES)]
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_other_nodes_learn_why_a_member_has_left(three: Cluster) -> None:
     """Members on other nodes are told whether a member was killed or left."""

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.full
 Lab = Callable[..., Cluster]
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_a_cluster_survives_one_dead_node_and_recovers_from_two(three: Cluster) -> None:
     """Writes continue with one dead node and are refused with two. Returning nodes get all changes."""

@@ -82,6 +82,7 @@ def test_one_survivor_of_three_can_continue_alone(lab: Lab, one_by_one: bool) ->
         assert client.cat("kept")["data"] == b"before"
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_one_survivor_of_two_can_continue_alone(lab: Lab) -> None:
     """After `expected 1`, the last of two nodes can remove the other one."""

@@ -117,6 +117,7 @@ def test_a_returning_member_gets_the_new_configuration(reloaded: Cluster) -> Non
     cluster.wait_equal()
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_settings_change_on_all_running_nodes(reloaded: Cluster) -> None:
     """A reload changes the token timeout, priorities and votes on all nodes without a new ring."""

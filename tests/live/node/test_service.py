@@ -88,6 +88,7 @@ def run_single_daemon(directory: Path, *settings: str) -> Iterator[SingleDaemon]
                 daemon.process.wait()
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_a_daemon_notifies_systemd_and_refuses_a_second_one(tmp_path: Path) -> None:
     """systemd is notified of each phase, and a second daemon with the same state or socket exits with an error."""

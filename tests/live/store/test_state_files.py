@@ -73,6 +73,7 @@ def without_spares(files: NodeFiles) -> None:
             path.unlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", first_are_fast(2, DAMAGES))
 def test_each_file_is_restored_exactly(original: Path, copy: Callable[[], NodeFiles], kind: str) -> None:
     """The damaged file is quarantined, and only corosync.conf needs an operator. The cluster log promises nothing."""

@@ -10,6 +10,7 @@ import pytest
 from tests.quorum.device.chaos import failure, failures
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("count", [100, pytest.param(100_000, marks=[pytest.mark.full, pytest.mark.alone])])
 def test_random_failures(count: int, run_seed: int | None) -> None:

@@ -391,6 +391,7 @@ def test_a_flood_of_votes_ends_the_connection(kind: MessageKind) -> None:
     assert "too many messages" in world.client.status().reason
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=80) | st.sampled_from(MessageKind)))
 def test_nothing_from_the_arbiter_raises(parts: list[bytes | MessageKind]) -> None:
     world = connected()

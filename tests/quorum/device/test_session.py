@@ -286,6 +286,7 @@ def test_no_flood_costs_much_time() -> None:
     assert process_time() - started < 5.0
 
 
+@pytest.mark.slow
 def test_one_cluster_cannot_occupy_the_arbiter() -> None:
     """Its decisions are as expensive as possible: many nodes report long lists. All its nodes together are limited."""
     desk = Desk()
@@ -301,6 +302,7 @@ def test_one_cluster_cannot_occupy_the_arbiter() -> None:
     assert len(desk.closed) > 2
 
 
+@pytest.mark.slow
 def test_a_heartbeat_does_not_examine_all_connections() -> None:
     desk = Desk()
     for client in range(1, MAX_CONNECTIONS + 1):

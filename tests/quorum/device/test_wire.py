@@ -319,6 +319,7 @@ def test_every_field_has_a_place_in_a_message() -> None:
     assert set(FIELDS_OF) == set(MessageKind)
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_frames_survive_any_split(data: st.DataObject) -> None:
     """Long and unknown frames are reported once, in order, however the bytes arrive."""

@@ -113,6 +113,7 @@ def test_two_nodes_need_no_arbiter_while_both_are_up(story: Story) -> None:
     s.acked(2, "y")
 
 
+@pytest.mark.slow
 def test_an_empty_arbiter_votes_for_no_half(story: Story) -> None:
     """It cannot know which node has the newest writes. Once both have been together, it knows."""
     s = with_arbiter(story)
@@ -142,6 +143,7 @@ def outlive_the_record(s: StoryCluster) -> Call:
     return call
 
 
+@pytest.mark.slow
 def test_a_paused_node_does_not_continue_with_an_empty_arbiter(story: Story) -> None:
     """Node 2 still knows the ring of both nodes. It learns only after reaching the arbiter that this ring has ended."""
     s = with_arbiter(story)
@@ -152,6 +154,7 @@ def test_a_paused_node_does_not_continue_with_an_empty_arbiter(story: Story) -> 
     assert s.on_disk(call) == {1, 2}
 
 
+@pytest.mark.slow
 def test_a_node_without_a_lease_reports_no_ring(story: Story) -> None:
     """An arbiter of version 0.3.0 would take the report for proof that both nodes are together."""
     s = with_arbiter(story)
@@ -202,6 +205,7 @@ def test_late_replies_of_the_arbiter(story: Story) -> None:
     s.acked(1, "x")
 
 
+@pytest.mark.slow
 def test_the_only_disk_with_the_newest_writes_is_replaced(story: Story) -> None:
     """Two nodes are present, and one disk is empty. The other tree must not be opened, because it lacks writes."""
     s = with_arbiter(story)
@@ -267,6 +271,7 @@ def test_a_node_that_has_not_caught_up_does_not_continue(story: Story) -> None:
     nobody_continues(s)
 
 
+@pytest.mark.slow
 def test_a_failure_at_any_moment_of_a_return_loses_no_write(story: Story) -> None:
     """A node crashes while the other one catches up. The rest of the cluster may continue only with all writes."""
     s = with_arbiter(story)
@@ -311,6 +316,7 @@ def test_the_arbiter_prefers_the_node_with_the_newest_writes(story: Story) -> No
     assert s.quorate() == {2}
 
 
+@pytest.mark.slow
 def test_a_recovery_is_recorded_by_the_arbiter(story: Story) -> None:
     """After node 2 was made authoritative, the arbiter does not vote for node 1, although it had the newest writes."""
     s = with_arbiter(story, administered=("set-expected",))
@@ -328,6 +334,7 @@ def test_a_recovery_is_recorded_by_the_arbiter(story: Story) -> None:
     assert (s.on_disk(ours), s.quarantined(call)) == ({1, 2}, {1})
 
 
+@pytest.mark.slow
 def test_halves_of_four_nodes(story: Story) -> None:
     """One half gets the vote. Later, any three nodes continue, or the half that has the newest writes."""
     s = with_arbiter(story, 4)
@@ -346,6 +353,7 @@ def test_halves_of_four_nodes(story: Story) -> None:
     assert s.visible(later) >= s.quorate()
 
 
+@pytest.mark.slow
 def test_writes_of_a_half_win_against_an_unacknowledged_tail(story: Story) -> None:
     """Nodes 1 and 4 write with the arbiter's vote. Nodes 2 and 3 have one more write of the majority before, which the
     others have not received."""
@@ -363,6 +371,7 @@ def test_writes_of_a_half_win_against_an_unacknowledged_tail(story: Story) -> No
     assert (s.visible(call), s.visible(tail), s.quarantined(tail)) == ({1, 2, 3}, set(), {2, 3})
 
 
+@pytest.mark.slow
 def test_a_failed_disk_of_a_half_stops_its_writes(story: Story) -> None:
     """The arbiter's record names both nodes of the half, so both disks must have every write."""
     s = with_arbiter(story, 4)
@@ -398,6 +407,7 @@ def test_the_nodes_know_of_the_arbiters_disk_before_they_need_it(story: Story) -
     s.acked(1, "x")
 
 
+@pytest.mark.slow
 def test_one_connection_to_the_arbiter_is_enough_for_a_half(story: Story) -> None:
     """The vote counts for the whole ring, also for members that cannot reach the arbiter."""
     s = with_arbiter(story, 4)
@@ -409,6 +419,7 @@ def test_one_connection_to_the_arbiter_is_enough_for_a_half(story: Story) -> Non
     s.acked(2, "x")
 
 
+@pytest.mark.slow
 def test_less_than_half_of_the_data_never_continues(story: Story) -> None:
     """With the votes of `lms`, one of four nodes could be quorate, but may lack acknowledged writes of the others."""
     s = story(4, device=True, device_votes=3, arbiter=ArbiterSetup(algorithm="lms"))
@@ -422,6 +433,7 @@ def test_less_than_half_of_the_data_never_continues(story: Story) -> None:
     s.refused(1, "y")
 
 
+@pytest.mark.slow
 def test_the_arbiter_is_reached_by_one_node_only(story: Story) -> None:
     """At no moment are both halves quorate, whichever of them loses its connection to the arbiter (checked as Q4)."""
     s = with_arbiter(story)
@@ -464,6 +476,7 @@ def test_after_a_power_failure_a_corosync_qnetd_is_not_enough(story: Story) -> N
     s.formed(2)
 
 
+@pytest.mark.slow
 def test_a_corosync_qnetd_with_lms_votes_for_no_half(story: Story) -> None:
     """With the algorithm `lms`, it gives its votes to nodes 2 and 4 without informing nodes 1 and 3, which had them.
     More than half of the data is needed then."""

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.story import Story
 
 
+@pytest.mark.slow
 def test_a_newcomer_joins_the_minority_first(story: Story) -> None:
     """A node that was added is not expected before it has joined (Q1).
 
@@ -29,6 +32,7 @@ def test_a_newcomer_joins_the_minority_first(story: Story) -> None:
     assert s.quorate() == set()
 
 
+@pytest.mark.slow
 def test_a_node_that_cannot_take_a_shorter_token(story: Story) -> None:
     """A node's verdict ends before others may exclude the node, even if they use a shorter token timeout (Q4).
 
@@ -59,6 +63,7 @@ def test_a_longer_token_while_the_cluster_runs(story: Story) -> None:
     assert s.lapses() == 0
 
 
+@pytest.mark.slow
 def test_a_node_dies_after_the_token_became_longer(story: Story) -> None:
     """The remaining nodes stay quorate while they wait for a dead one, although their timeout has just changed (Q4).
 
@@ -74,6 +79,7 @@ def test_a_node_dies_after_the_token_became_longer(story: Story) -> None:
     assert s.lapses() == 0
 
 
+@pytest.mark.slow
 def test_a_node_is_removed_after_the_token_became_longer(story: Story) -> None:
     """The remaining nodes stay quorate while they wait until a removed node's verdict has expired."""
     s = story(4, administered=("token", "remove"))
@@ -100,6 +106,7 @@ def test_a_longer_token_covers_longer_outages_at_once(story: Story) -> None:
     assert (s.lapses(), s.ring_id(1)) == (0, ring)
 
 
+@pytest.mark.slow
 def test_a_shorter_token_excludes_a_dead_node_sooner(story: Story) -> None:
     """Once verdicts expire sooner, a dead node is not waited for any longer than the new timeout requires."""
     s = story(4, administered=("token",))
@@ -130,6 +137,7 @@ def test_all_others_restart_after_the_token_became_shorter(story: Story) -> None
     s.until(lambda: s.quorate() == {1, 2}, "a quorate ring of 1 and 2")
 
 
+@pytest.mark.slow
 def test_all_others_restart_after_the_first_token_became_shorter(story: Story) -> None:
     """The same holds if the previous token timeout is that of the first configuration, to which no node had to agree
     (Q4)."""
@@ -162,6 +170,7 @@ def test_a_node_that_was_off_when_the_token_became_longer(story: Story) -> None:
     s.formed()
 
 
+@pytest.mark.slow
 def test_two_removed_at_once_and_a_cut_at_the_last_agreement(story: Story) -> None:
     """A removal of two nodes at once is refused, because a partition during the change could leave two quorate parts
     (Q1).
@@ -216,6 +225,7 @@ def test_a_removal_that_one_alone_heard(story: Story) -> None:
     s.until(lambda: s.ring(2) == {1, 2} and s.quorate() == {1, 2}, "the ring without node 3")
 
 
+@pytest.mark.slow
 def test_all_others_restart_with_an_edited_shorter_token(story: Story) -> None:
     """Restarted nodes also know the previous token timeout if an administrator edited their files meanwhile (Q4)."""
     s = story(3, administered=("token",))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.language import StoryCluster
 from tests.sim.stories.story import Story
 from tests.sim.stories.test_arbiter import reconnect, with_arbiter, write_alone
@@ -31,6 +33,7 @@ def test_all_nodes_repair_their_disks_from_memory(story: Story) -> None:
     assert s.on_disk(before) == s.on_disk(during) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_the_only_current_store_is_recovered_although_it_is_damaged(story: Story) -> None:
     """The older store neither leads by itself, nor can it be chosen by mistake."""
     s = with_arbiter(story)
@@ -53,6 +56,7 @@ def test_a_recovered_store_leads_although_its_disk_is_slow(story: Story) -> None
     recover_slowly(story, narrow=False)
 
 
+@pytest.mark.slow
 def test_a_recovered_store_leads_although_another_primary_has_opened_meanwhile(story: Story) -> None:
     recover_slowly(story, narrow=True)
 

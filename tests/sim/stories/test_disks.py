@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.story import Story
 
 
@@ -23,6 +25,7 @@ def test_a_disk_lost_at_one_of_two_that_are_up(story: Story) -> None:
     assert s.visible(kept) == s.on_disk(kept) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_a_lost_disk_at_two_of_three(story: Story) -> None:
     """If a majority of disks is lost, the remaining data is read-only until one of these disks is restored."""
     s = story(3)
@@ -45,6 +48,7 @@ def test_a_lost_disk_at_two_of_three(story: Story) -> None:
     assert s.visible(kept) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_two_empty_joiners_and_one_veteran(story: Story) -> None:
     """Empty stores never lead: the new nodes count as data nodes only after they have the old node's state."""
     s = story(1, administered=("add",))
@@ -62,6 +66,7 @@ def test_two_empty_joiners_and_one_veteran(story: Story) -> None:
     assert s.on_disk(s.acked(3, "y")) == {2, 3}
 
 
+@pytest.mark.slow
 def test_two_of_three_disks_full(story: Story) -> None:
     """Without a majority of working disks, writes are refused at once. The ring, quorum and reads are not affected."""
     s = story(3)
@@ -81,6 +86,7 @@ def test_two_of_three_disks_full(story: Story) -> None:
     assert s.on_disk(s.acked(2, "z")) >= {2}
 
 
+@pytest.mark.slow
 def test_a_node_that_starts_while_its_disk_hangs(story: Story) -> None:
     """A node that cannot store a ring number joins no ring, and the others keep theirs (L4).
 

@@ -38,6 +38,7 @@ def test_a_message_lost_at_every_step_of_losing_a_node(story: Story) -> None:
     assert s.retry(last, 2).outcome == "acked"
 
 
+@pytest.mark.slow
 def test_a_message_lost_at_every_step_of_a_merge(story: Story) -> None:
     """When two parts of a cluster merge and one receives the other's state, no acknowledged write is lost, whichever
     message gets lost."""
@@ -83,6 +84,7 @@ def test_a_crash_at_every_step_of_recovery_and_of_opening_a_primary(story: Story
     assert s.retry(last, 2).outcome == "acked"
 
 
+@pytest.mark.slow
 def test_a_crash_at_every_step_of_a_return(story: Story) -> None:
     """Acknowledged writes survive a crash at any step while a node returns from a power failure and fetches what it is
     missing."""

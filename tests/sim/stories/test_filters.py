@@ -7,6 +7,7 @@ import pytest
 from tests.sim.stories.story import Story
 
 
+@pytest.mark.slow
 def test_writes_continue_while_firewalls_drop_trains(story: Story) -> None:
     """A rule against long packets drops trains of datagrams. The nodes then send them one by one, and all writes are
     acknowledged."""
@@ -50,6 +51,7 @@ def test_a_node_that_receives_only_small_packets_does_not_stop_the_others(story:
     s.until(lambda: call.outcome == "acked", "a write", within=0.2)
 
 
+@pytest.mark.slow
 def test_small_writes_continue_when_only_small_packets_arrive(story: Story) -> None:
     """Nodes that can exchange only small packets stay in the ring, and keep their quorum."""
     s = story(3)
@@ -62,6 +64,7 @@ def test_small_writes_continue_when_only_small_packets_arrive(story: Story) -> N
     s.until(lambda: call.outcome == "acked", "a write", within=0.2)
 
 
+@pytest.mark.slow
 def test_a_member_that_keeps_failing_is_held_off(story: Story) -> None:
     """A node that is paused again and again interrupts the others only twice. It returns once it is stable."""
     s = story(3)
@@ -74,6 +77,7 @@ def test_a_member_that_keeps_failing_is_held_off(story: Story) -> None:
     s.until(lambda: s.ring(1) == {1, 2, 3}, "its return", within=5.0)
 
 
+@pytest.mark.slow
 def test_a_member_that_was_held_off_may_be_unreachable_for_a_moment(story: Story) -> None:
     """An interruption that other members survive does not make such a node a failed one, and forms no new ring."""
     s = story(3)
@@ -92,6 +96,7 @@ def test_a_member_that_was_held_off_may_be_unreachable_for_a_moment(story: Story
     assert s.rings_formed(1) <= rings + 1
 
 
+@pytest.mark.slow
 def test_a_held_off_node_returns_as_soon_as_it_is_needed(story: Story) -> None:
     """If the others lose their quorum without it, a node that keeps failing rejoins at once."""
     s = story(3)
@@ -104,6 +109,7 @@ def test_a_held_off_node_returns_as_soon_as_it_is_needed(story: Story) -> None:
     s.until(lambda: s.quorate() == {1, 3}, "quorum with the node that kept failing", within=2.5)
 
 
+@pytest.mark.slow
 def test_a_held_off_node_returns_when_the_quorum_device_fails(story: Story) -> None:
     """A ring that loses its quorum without losing a member also needs a node that keeps failing."""
     s = story(3, device=True, device_votes=2, device_timeout=1.0, device_sync_timeout=1.0)
@@ -116,6 +122,7 @@ def test_a_held_off_node_returns_when_the_quorum_device_fails(story: Story) -> N
     s.until(lambda: s.quorate() == {1, 2, 3}, "quorum with the node that kept failing", within=3.5)
 
 
+@pytest.mark.slow
 def test_a_member_that_receives_no_messages_leaves_the_ring(story: Story) -> None:
     """A node whose messages are lost for any other reason is not up to date, and leaves before it stops the others."""
     s = story(3)

@@ -28,6 +28,7 @@ def writes_again(s: StoryCluster, node: NodeId) -> Call:
     return call
 
 
+@pytest.mark.slow
 def test_a_full_disk_does_not_stop_two_nodes_with_an_arbiter(story: Story) -> None:
     """Node 1 would win the tie. It returns by itself, and has missed nothing."""
     s = with_arbiter(story)
@@ -109,6 +110,7 @@ def test_the_others_write_again(story: Story, cluster: str, trouble: str) -> Non
     s.acked(max(others), "later")
 
 
+@pytest.mark.slow
 def test_a_node_stays_if_the_others_could_not_continue(story: Story) -> None:
     """Giving way would cost both nodes their quorum. It follows as soon as the arbiter is back."""
     s = with_arbiter(story)

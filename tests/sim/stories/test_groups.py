@@ -41,6 +41,7 @@ def test_members_continue_to_send_during_a_membership_change(story: Story) -> No
     s.until(lambda: s.received(1) == s.received(2) == sent, "all messages", within=0.1)
 
 
+@pytest.mark.slow
 def test_a_merge_is_one_change(story: Story) -> None:
     """Members of the other part join together, so programs never see a part of them."""
     s = story(5)

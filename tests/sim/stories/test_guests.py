@@ -102,6 +102,7 @@ def test_the_fence_ends_the_guests_of_a_guard_that_hangs(story: Story) -> None:
     assert s.guests.count()["fenced"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_guests_do_not_notice_a_planned_restart_of_each_node(story: Story) -> None:
     s = begin(story, guests=3)
@@ -151,6 +152,7 @@ def test_a_guard_is_armed_when_its_mark_has_been_given_up(story: Story) -> None:
     taken_after(s, USUAL + DETECTION)
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_guests_do_not_notice_the_reboot_of_a_switch_during_maintenance(story: Story) -> None:
     s = begin(story, guests=3)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stories.story import Story
 
 
+@pytest.mark.slow
 def test_last_man_standing_down_to_one(story: Story) -> None:
     """With a tie breaker, a cluster of five nodes can shrink to one, one node at a time.
 
@@ -43,6 +46,7 @@ def test_last_man_standing_stops_at_two(story: Story) -> None:
     s.refused(1, "x")
 
 
+@pytest.mark.slow
 def test_two_quorate_parts_under_last_man_standing(story: Story) -> None:
     """After splits into {1,2,3} and {4}, then into {1,2} and {3,4}, both halves are quorate. One store is narrow, so
     only one history counts."""

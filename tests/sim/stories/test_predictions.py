@@ -5,6 +5,8 @@ See docs/reference/guarantees.md, T1.
 
 from __future__ import annotations
 
+import pytest
+
 from clusterd.node.tolerance import ARBITER, Obstacle
 from tests.sim import promised_failure
 from tests.sim.arbiter.setup import COROSYNC, ArbiterSetup
@@ -26,10 +28,12 @@ def survives(s: StoryCluster, *failed: NodeId, obstacle: Obstacle = Obstacle.VOT
     return experiment.went_on
 
 
+@pytest.mark.slow
 def test_a_node_and_the_arbiter_may_fail_together(story: Story) -> None:
     assert survives(with_arbiter(story, 4), 2, ARBITER)
 
 
+@pytest.mark.slow
 def test_an_arbiter_that_cannot_write_lets_no_node_fail(story: Story) -> None:
     s = with_arbiter(story)
     s.arbiter.broken = True
@@ -37,6 +41,7 @@ def test_an_arbiter_that_cannot_write_lets_no_node_fail(story: Story) -> None:
     assert not survives(s, 2, obstacle=Obstacle.ARBITER_DISK)
 
 
+@pytest.mark.slow
 def test_an_arbiter_that_cannot_write_is_not_needed_by_a_majority(story: Story) -> None:
     s = with_arbiter(story, 4)
     s.arbiter.broken = True
@@ -70,6 +75,7 @@ def test_a_corosync_qnetd_with_lms_lets_no_node_fail(story: Story) -> None:
     assert not survives(s, 2, obstacle=Obstacle.FOREIGN_ARBITER)
 
 
+@pytest.mark.slow
 def test_a_member_that_needs_more_votes_than_the_others_counts(story: Story) -> None:
     """Node 2 has restarted, so it has missed the window in which the others lowered their expected votes."""
     s = story(4, last_man_standing=True, last_man_standing_window=1.0, expected_votes=3)
@@ -81,6 +87,7 @@ def test_a_member_that_needs_more_votes_than_the_others_counts(story: Story) -> 
     assert not survives(s, 1)
 
 
+@pytest.mark.slow
 def test_a_full_disk_uses_up_the_spare_node(story: Story) -> None:
     """The votes of three nodes are present, but only two can write."""
     s = story(3)
@@ -91,6 +98,7 @@ def test_a_full_disk_uses_up_the_spare_node(story: Story) -> None:
     assert not survives(s, 2, obstacle=Obstacle.DISK)
 
 
+@pytest.mark.slow
 def test_a_node_may_fail_if_the_one_with_the_full_disk_would_give_way(story: Story) -> None:
     """Three nodes with two disks cannot write, but the two healthy ones and the arbiter can."""
     s = with_arbiter(story, 4)

@@ -36,6 +36,7 @@ def test_the_recovered_copy_leads_when_the_dead_come_back(story: Story) -> None:
     s.until(lambda: s.voter_set(1) == {1, 2, 3}, "data on all again")
 
 
+@pytest.mark.slow
 def test_the_store_belongs_to_who_is_left_once_the_dead_are_removed(story: Story) -> None:
     """After the lost nodes have been removed, the store belongs to the remaining ones.
 
@@ -69,6 +70,7 @@ def test_a_majority_is_not_overruled(story: Story) -> None:
     assert s.ring_id(1) == ring
 
 
+@pytest.mark.slow
 def test_both_sides_recovered_is_an_alarm_until_one_is_picked(story: Story) -> None:
     """If both sides of a split are recovered, writes stop when they meet, until an operator chooses one.
 

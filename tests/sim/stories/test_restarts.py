@@ -285,6 +285,7 @@ def test_a_crash_at_every_step_of_a_restart(story: Story) -> None:
     assert s.visible(kept) == {1, 2}
 
 
+@pytest.mark.slow
 def test_steady_writes_do_not_delay_a_goodbye_under_allow_downscale(story: Story) -> None:
     s = story(3, allow_downscale=True)
     s.set_round_trip(0.008)

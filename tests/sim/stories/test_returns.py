@@ -49,6 +49,7 @@ def test_a_node_returns_after_thousands_of_revisions(story: Story) -> None:
     s.acked(3, "y")
 
 
+@pytest.mark.slow
 def test_a_removed_node_powers_on_again(story: Story) -> None:
     """A removed node stays out, even if a node that knows nothing of the removal passes the cluster key to it (X2).
 
@@ -118,6 +119,7 @@ def test_a_forced_minority_whose_majority_did_not_survive(story: Story) -> None:
     assert s.quarantined(forced) == s.quarantined(before) == set()
 
 
+@pytest.mark.slow
 def test_a_forced_minority_whose_majority_lost_its_disks(story: Story) -> None:
     """After `expected 1` on one of three nodes, its data is read-only if the others return with empty disks.
 
@@ -144,6 +146,7 @@ def test_a_forced_minority_whose_majority_lost_its_disks(story: Story) -> None:
     assert s.visible(forced) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_a_return_after_many_key_rotations(story: Story) -> None:
     """A listed node returns however often the cluster key was replaced while it was off."""
     s = story(3, administered=("rotate",))

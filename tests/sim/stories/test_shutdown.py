@@ -71,6 +71,7 @@ def test_a_shutdown_waits_for_a_pending_write(story: Story) -> None:
     assert call.outcome == ACKED
 
 
+@pytest.mark.slow
 def test_a_shutdown_keeps_its_deadline_despite_a_guest(story: Story) -> None:
     s = story(3)
     s.formed()
@@ -175,6 +176,7 @@ def test_either_node_writes_alone_with_the_arbiter_after_a_shutdown(story: Story
     s.until(lambda: s.writable(1), "node 1 to write", within=25.0)
 
 
+@pytest.mark.slow
 def test_a_shutdown_without_quorum_stops_the_hosts_that_it_reaches(story: Story) -> None:
     s = story(5)
     s.formed()
@@ -185,6 +187,7 @@ def test_a_shutdown_without_quorum_stops_the_hosts_that_it_reaches(story: Story)
     s.acked(3, "goes on")
 
 
+@pytest.mark.slow
 def test_a_host_that_boots_is_not_stopped_by_one_that_is_still_powering_off(story: Story) -> None:
     s = story(3)
     s.formed()
@@ -198,6 +201,7 @@ def test_a_host_that_boots_is_not_stopped_by_one_that_is_still_powering_off(stor
     s.power_off(3)
 
 
+@pytest.mark.slow
 def test_a_paused_node_ignores_a_shutdown_that_is_over(story: Story) -> None:
     """It has answered the first notice, and the next ones wait in its socket."""
     s = story(3)

@@ -47,6 +47,7 @@ def test_64_nodes_added_in_turn_form_a_ring_within_five_seconds(story: Story) ->
     assert s.ring_id(1) == ring
 
 
+@pytest.mark.slow
 def test_a_changed_site_changes_the_route_without_a_loss(story: Story) -> None:
     s = story(4, sites=Sites("abab", 0.03), administered=("site",), confirm=6)
     s.formed()
@@ -83,6 +84,7 @@ def test_the_lowest_node_has_missed_the_sites(story: Story) -> None:
     ends_by_site(s)
 
 
+@pytest.mark.slow
 def test_nodes_that_disagree_follow_the_lowest(story: Story) -> None:
     s = story(4, sites=Sites("ABAB", mistaken=(2, 3, 4)))
     s.formed()
@@ -92,6 +94,7 @@ def test_nodes_that_disagree_follow_the_lowest(story: Story) -> None:
     assert (s.routes(), s.rings_formed(1)) == ({(1, 3, 2, 4)}, rings)
 
 
+@pytest.mark.slow
 def test_a_node_of_the_former_version_is_passed_by_id(story: Story) -> None:
     s = story(5, sites=Sites("ABABA", 0.03, former=(5,)))
     s.formed()
@@ -101,6 +104,7 @@ def test_a_node_of_the_former_version_is_passed_by_id(story: Story) -> None:
     assert s.routes() == {(1, 3, 2, 4)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("room", [(1, 3), pytest.param((2, 4), marks=pytest.mark.full)])
 def test_two_rooms_and_an_arbiter_lose_either_room(story: Story, room: tuple[NodeId, ...]) -> None:
     s = with_arbiter(story, 4, sites=Sites("ABAB", 0.03))

@@ -75,6 +75,7 @@ def down_to_one_and_back(s: StoryCluster) -> None:
     assert max(later.invoked - call.invoked for call, later in pairwise(calls)) < 0.16
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_three_nodes_go_down_to_one_and_back(story: Story) -> None:
     down_to_one_and_back(cluster(story))
@@ -153,6 +154,7 @@ def test_a_node_stays_on_until_it_has_given_up_its_last_vote(story: Story) -> No
     assert is_up(s, 3) and votes(s) == [1, 1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.any_user
 def test_the_last_voter_stays_if_all_are_put_to_sleep_at_once(story: Story) -> None:
     s = cluster(story)

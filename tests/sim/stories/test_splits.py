@@ -68,6 +68,7 @@ def test_all_are_alone_and_the_last_has_the_older_state(story: Story) -> None:
     assert all(s.visible(call) >= {2, 3} for call in kept)
 
 
+@pytest.mark.slow
 def test_an_asymmetric_link(story: Story) -> None:
     """A ring needs connections in both directions, so a node that one member cannot receive stays out (L4)."""
     s = story(3)
@@ -84,6 +85,7 @@ def test_an_asymmetric_link(story: Story) -> None:
     assert s.on_disk(s.acked(3, "y")) >= {3}
 
 
+@pytest.mark.slow
 def test_a_message_lost_with_its_sender(story: Story) -> None:
     """A write that only a minority received is quarantined after the merge, and a client's retry applies it once.
 
@@ -118,6 +120,7 @@ def test_a_message_lost_with_its_sender(story: Story) -> None:
     assert s.visible(ours) == s.visible(theirs) == {1, 2, 3, 4, 5}
 
 
+@pytest.mark.slow
 def test_what_is_delivered_behind_a_gap_is_not_logged(story: Story) -> None:
     """Messages delivered after a gap are not logged, so that they cannot outrank an acknowledged write (S1).
 

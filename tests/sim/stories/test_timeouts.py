@@ -58,6 +58,7 @@ def test_five_sites_at_300_ms_are_built_and_stay(story: Story) -> None:
     assert "the token needs at least" in s.token_reason(3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "nodes, round_trip",
     [(3, 0.3), *(pytest.param(*one, marks=pytest.mark.full) for one in ((5, 0.3), (9, 0.14), (3, 0.9)))],
@@ -74,6 +75,7 @@ def test_a_ring_forms_where_the_default_timeouts_allow_none(story: Story, nodes:
     assert (s.ring_id(1), s.lapses(), len(s.tokens())) == (ring, lapses, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "nodes, round_trip, figures",
     [
@@ -162,6 +164,7 @@ def test_the_timeouts_stay_long_enough_for_a_far_node_that_is_off(story: Story) 
 # -- stalls --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seconds, loses, stalls",
     [

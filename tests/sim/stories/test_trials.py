@@ -11,6 +11,7 @@ pytestmark = pytest.mark.timeout(600)  # enough for a busy machine; each takes t
 WINDOW = 6  # seconds in which all nodes must confirm a change
 
 
+@pytest.mark.slow
 def test_a_network_that_all_reach_is_kept(story: Story) -> None:
     """All nodes meet over the new addresses, so the change is confirmed within seconds and stays."""
     s = story(3, administered=("address",), confirm=WINDOW)
@@ -23,6 +24,7 @@ def test_a_network_that_all_reach_is_kept(story: Story) -> None:
     assert s.moved() == s.quorate() == s.visible(kept) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_a_network_that_one_node_does_not_reach(story: Story) -> None:
     """If one node cannot reach the new network, all nodes roll back, even if the others have quorum. No write is
     lost."""
@@ -41,6 +43,7 @@ def test_a_network_that_one_node_does_not_reach(story: Story) -> None:
     assert s.visible(kept) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_a_network_that_is_pulled_away_from_everybody(story: Story) -> None:
     """If the new network fails for all nodes, each returns to the old addresses by itself.
 
@@ -61,6 +64,7 @@ def test_a_network_that_is_pulled_away_from_everybody(story: Story) -> None:
     assert s.visible(kept) == {1, 2, 3, 4, 5}
 
 
+@pytest.mark.slow
 def test_a_node_dies_in_the_window(story: Story) -> None:
     """A node that is down during the window cannot confirm, so the others roll back.
 
@@ -78,6 +82,7 @@ def test_a_node_dies_in_the_window(story: Story) -> None:
     s.until(lambda: s.ring(3) == {1, 2, 3} and s.version(3) == 3, "node 3 back")
 
 
+@pytest.mark.slow
 def test_all_lose_power_in_the_window(story: Story) -> None:
     """The rollback data is on disk before the new configuration, so it survives a power failure."""
     s = story(3, administered=("address",), confirm=WINDOW)
@@ -116,6 +121,7 @@ def test_a_crash_at_every_step_of_the_confirmation(story: Story) -> None:
         s.until(lambda: not s.unconfirmed(), "the end of the confirmation", within=WINDOW + 20.0)
 
 
+@pytest.mark.slow
 def test_the_network_comes_apart_between_the_last_two_words(story: Story) -> None:
     """Only node 3 receives the last confirmation, and then it loses the new network. It still follows when the others
     roll back."""

@@ -135,6 +135,7 @@ def test_a_closed_peer_is_unreachable_by_refusal(pair: Pair) -> None:
     assert change.refused and change.reason == "refused: no process is listening on that port"
 
 
+@pytest.mark.slow
 def test_a_cut_of_link_0_moves_the_traffic_to_link_1(pair: Pair) -> None:
     """A cut on link 0 looks like packet loss to its path, and the traffic moves to link 1."""
     pair.until(pair.ready)

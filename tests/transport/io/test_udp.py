@@ -233,6 +233,7 @@ def test_a_missing_interface_is_named(world: World) -> None:
         open_socket(("fe80::1%gone0", 0))
 
 
+@pytest.mark.slow
 def test_a_link_that_cannot_be_bound_is_retried(world: World) -> None:
     """A link whose address is missing is reported and retried, while the other links keep working."""
     port = free_port("127.99.1.2")

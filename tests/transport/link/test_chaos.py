@@ -24,6 +24,7 @@ def test_chaos_then_peace(seed: int, nodes: int, links: int, mode: str, v6: bool
     run(seed, nodes, links, mode, v6)
 
 
+@pytest.mark.slow
 def test_chaos_then_peace_between_two_nodes() -> None:
     run(seed=1, nodes=2, links=2, mode="passive", v6=False)
 

@@ -68,6 +68,7 @@ def test_all_paths_of_a_small_cluster_tick_together() -> None:
     assert len(pings) >= 4 * 6 * 13 and bursts <= 2.0 / (2 * INTERVAL) + 1
 
 
+@pytest.mark.slow
 def test_nodes_of_a_large_cluster_ping_in_parts() -> None:
     """The nodes of a large cluster ping in groups, so that messages do not queue behind all pings."""
     net = up_net(nodes=12)

@@ -72,6 +72,7 @@ def test_any_order_with_duplicates_gives_each_frame_once(sizes: list[int], budge
     assert joiner.bytes_held(3) == 0
 
 
+@pytest.mark.slow
 @settings(max_examples=12, deadline=None)
 @given(seed=st.integers(0, 2**32), loss=st.floats(0.0, 0.5))
 def test_loss_never_gives_a_wrong_frame_nor_unbounded_memory(seed: int, loss: float) -> None:

@@ -47,6 +47,7 @@ def test_the_start_is_safe_and_the_cap_is_tried_first() -> None:
     assert net.links[1].route(2, False)[0][2] == 1472
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @given(true=st.integers(1280, 9000), v6=st.booleans(), back=st.integers(1280, 9000))
 def test_the_search_finds_any_path_mtu_to_the_byte(true: int, v6: bool, back: int) -> None:

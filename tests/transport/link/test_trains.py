@@ -99,6 +99,7 @@ def test_a_path_that_drops_trains_sends_datagrams_one_by_one() -> None:
     assert (row.state, row.code, row.reason) == ("up", *SINGLE)
 
 
+@pytest.mark.slow
 def test_trains_are_tried_again_once_a_minute() -> None:
     """Trying again costs one probe train a minute. When it arrives, trains are used again."""
     net = up_net()

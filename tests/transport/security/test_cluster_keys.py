@@ -34,6 +34,7 @@ def listed(*nodes: int) -> dict[int, bytes]:
     return {node: public_key(identity(node)) for node in nodes}
 
 
+@pytest.mark.slow
 def test_rotation_without_a_gap() -> None:
     """The ring and every session work at each step of a rotation."""
     world = make_world()

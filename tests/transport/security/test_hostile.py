@@ -41,6 +41,7 @@ def total(world: World, node: int) -> int:
     return sum(getattr(counters, name) for name in counters.__dataclass_fields__)
 
 
+@pytest.mark.slow
 @FUZZ
 @given(
     data=st.one_of(
@@ -78,6 +79,7 @@ def test_any_bytes_are_counted_and_dropped(data: bytes, link: int) -> None:
     assert not WORLD.logs[2].lines
 
 
+@pytest.mark.slow
 @FUZZ
 @given(payload=st.builds(lambda kind, rest: bytes((kind,)) + rest, st.integers(0x40, 0x5F), st.binary(max_size=80)))
 def test_arbitrary_control_messages_are_harmless(payload: bytes) -> None:
@@ -176,6 +178,7 @@ def test_cookie_is_bound_to_the_address_and_ends() -> None:
     assert gate.make_cookie(here, COOKIE_LIFE) != cookie
 
 
+@pytest.mark.slow
 def test_each_address_has_its_rate_limit() -> None:
     """Under load, each address with a cookie has its own rate limit, and a further limit applies to all addresses
     together."""
@@ -221,6 +224,7 @@ def test_pending_sessions_of_a_peer_are_bounded(monkeypatch: pytest.MonkeyPatch)
     assert world.connected(1, 2) and len(peering.pairs[1].pending) == 0
 
 
+@pytest.mark.slow
 def test_a_full_queue_drops_datagrams() -> None:
     """The queue of answers is bounded, and a full queue drops datagrams."""
     world = World()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ def model(seen: set[int], floor: int, width: int, counter: int) -> int:
     return DUPLICATE if counter in seen else FRESH
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(
     floor=st.sampled_from([0, 1, 7, 8, 63, 1000, 2**63]),

@@ -117,6 +117,7 @@ def test_a_sender_key_is_resent_until_acknowledged() -> None:
     assert world.ring_works(1, 2)
 
 
+@pytest.mark.slow
 def test_renewed_after_120_s_once_all_confirmed() -> None:
     """After 120 s, a new key is used as soon as every reachable member has acknowledged it, and no datagram is lost."""
     world = make_world(count=3)
@@ -142,6 +143,7 @@ def test_renewed_after_2_to_the_22_packets(monkeypatch: pytest.MonkeyPatch) -> N
     assert world.ring_works(1, 2)
 
 
+@pytest.mark.slow
 def test_unconfirmed_key_waits_and_is_used_after_30_s() -> None:
     """A reachable member that does not confirm the new key delays the switch by at most 30 s."""
     world = make_world(count=3)
@@ -154,6 +156,7 @@ def test_unconfirmed_key_waits_and_is_used_after_30_s() -> None:
     assert world.ring_works(1, 2)
 
 
+@pytest.mark.slow
 def test_an_unreachable_member_delays_nothing() -> None:
     """The switch does not wait for unreachable members."""
     world = make_world(count=3)
@@ -267,6 +270,7 @@ def test_two_clock_jumps_need_one_handshake_each() -> None:
         assert all(world.ring_works(1, other) and world.ring_works(other, 1) for other in (2, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_are_fast(2, range(10)))
 def test_renewal_under_loss_loses_no_member(seed: int) -> None:
     """With a third of all packets lost, every datagram that arrives after the first second can be opened."""

@@ -17,6 +17,7 @@ FAILED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", first_are_fast(3, [*FAILED, 1005, 3003, 5001]))
 def test_seed(seed: int) -> None:
     """A run respects E1 to E15 and the leases, and ends with one ring of all nodes."""

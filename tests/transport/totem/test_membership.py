@@ -172,6 +172,7 @@ def test_no_ring_above_the_seq_on_disk() -> None:
     assert all(node.srp.ring_id.seq <= net.disk[node.id] for node in net.alive())
 
 
+@pytest.mark.slow
 def test_a_node_that_cannot_store_a_ring_seq_disturbs_nobody() -> None:
     """A node that cannot store a ring seq does not disturb the others, and returns once its disk works."""
     net = Net(3, 1)

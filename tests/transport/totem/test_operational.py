@@ -80,6 +80,7 @@ def test_claims_end_with_their_ring() -> None:
     assert seen == []
 
 
+@pytest.mark.slow
 def test_a_long_backlog_is_sent_behind_the_token() -> None:
     """With a long backlog, some multicasts follow the token, and none are requested needlessly."""
     net = ring_of(3)
@@ -200,6 +201,7 @@ def test_members_share_the_window_by_backlog() -> None:
     net.run_until(net.all_delivered, 5.0)
 
 
+@pytest.mark.slow
 def test_a_slow_member_is_reported_and_limits_the_senders() -> None:
     """A slow member's lag is reported, and the memory that the others use because of it is limited."""
     config = dataclasses.replace(TotemConfig(), window_bytes=100_000, max_visit_bytes=50_000)

@@ -140,6 +140,7 @@ def test_a_host_that_leaves_keeps_only_its_own_key(node: ServedNode):
         assert client.ls("nodes/n2")["entries"] == [] and stored(node) == [OWN.certificate, OWN.key]
 
 
+@pytest.mark.slow
 def test_delnode_and_its_dialog_name_the_clients_that_need_the_new_authority(ctl: Ctl, node: ServedNode):
     node.backend.members = [1, 2]
     for name in ("grafana", "idle"):

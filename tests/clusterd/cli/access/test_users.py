@@ -21,6 +21,7 @@ def secret(tmp_path: Path) -> str:
     return str(file)
 
 
+@pytest.mark.slow
 def test_a_user_is_added_listed_and_removed(ctl: Ctl, node: ServedNode, secret: str):
     assert ctl("user", "add", "anna", "--password-file", secret).out == "anna was added with the role viewer\n"
     file = node.backend.tree[user_path("anna")]["data"]

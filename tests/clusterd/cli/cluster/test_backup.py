@@ -29,6 +29,7 @@ def present(ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_pat
     return ctl
 
 
+@pytest.mark.slow
 def test_an_existing_file_is_kept(present: Ctl, tmp_path: Path) -> None:
     """A backup is private, and never replaces a file."""
     path = tmp_path / "backup"
@@ -40,6 +41,7 @@ def test_an_existing_file_is_kept(present: Ctl, tmp_path: Path) -> None:
     assert path.read_bytes() == before
 
 
+@pytest.mark.slow
 def test_the_directory_keeps_the_last_backups(present: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Other files in the directory stay. The keys come from the configured file."""
     (tmp_path / "backup-keys").write_text(f"# admin\n{PUBLIC}\n")
@@ -113,6 +115,7 @@ def test_restored_files_bring_no_running_guest_and_no_key_for_the_arbiter(presen
     assert [present("fs", "stat", path).status == 0 for path in paths] == [True, False, True, False]
 
 
+@pytest.mark.slow
 def test_a_backup_is_always_encrypted(present: Ctl, tmp_path: Path) -> None:
     """Without a key, a passphrase is required."""
     path = str(tmp_path / "backup")

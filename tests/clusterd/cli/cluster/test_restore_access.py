@@ -140,6 +140,7 @@ def test_only_a_real_passphrase_verifies_a_backup(cluster: Cluster, monkeypatch:
     assert [cluster.ctl(*words, stdin=typed).status for typed in (b"\n", b"words")] == [2, 0]
 
 
+@pytest.mark.slow
 def test_the_name_of_the_cluster_cannot_choose_the_directory(cluster: Cluster, node: ServedNode) -> None:
     node.backend.cluster_name, folder = "../out", cluster.file.with_name("backups")
     made = cluster.ctl("backup", str(folder), "--keep", "1", "--key", PUBLIC, "--json").json

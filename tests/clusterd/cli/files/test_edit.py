@@ -212,6 +212,7 @@ def read_terminal(master: int) -> str:
     return said.decode()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "mine, answers, status, result",
     [

@@ -262,6 +262,7 @@ def press_ctrl_c(node: ServedNode, folder: Path, when: str) -> int:
     return status
 
 
+@pytest.mark.slow
 def test_ctrl_c_right_after_command_start(node: ServedNode, tmp_path: Path):
     """The terminal has already signalled the command, so `lock run` must not signal it again, even if the child has
     only just started."""

@@ -59,6 +59,7 @@ def text(body: bytes, at: int) -> str:
     return body[at:].partition(b"\0")[0].decode()
 
 
+@pytest.mark.slow
 def test_the_status_of_each_link(node: CompatNode):
     node.memory.cut_links = {(3, 1, 1), (1, 3, 1)}
     node.memory.run(5.0)
@@ -112,6 +113,7 @@ def test_a_member_is_killed_with_a_reason(node: CompatNode):
     assert node.logged == ["stopped node 2, with program"]
 
 
+@pytest.mark.slow
 def test_an_absent_node_cannot_be_killed(node: CompatNode):
     node.memory.kill(3)
     node.run(5.0)

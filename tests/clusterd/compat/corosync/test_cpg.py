@@ -308,6 +308,7 @@ async def test_the_largest_message_of_another_client_arrives_in_parts() -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_a_large_message_arrives_as_the_same_fragments() -> None:
     """The library cuts messages of more than 1,047,552 bytes, and puts them together again."""
     world = CpgWorld()

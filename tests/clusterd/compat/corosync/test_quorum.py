@@ -98,6 +98,7 @@ def test_a_node_that_is_cut_off_reports_its_new_ring_and_the_loss(node: CompatNo
     assert not quorate(verdict)
 
 
+@pytest.mark.slow
 def test_nodes_that_were_away_have_left_and_joined(node: CompatNode):
     """A program must notice that it missed messages, even if the same nodes are present again."""
     program = tracker(node, 1)
@@ -129,6 +130,7 @@ def test_a_lease_that_ends_in_an_unchanged_ring_is_not_reported(node: CompatNode
     assert quorate(program.expect(IS_QUORATE))
 
 
+@pytest.mark.slow
 def test_a_short_interruption_is_not_a_loss():
     """Nothing arrives for longer than the lease, but for less than a token timeout. The same nodes form a new ring."""
     memory = MemoryCluster(3, config_text(3, totem=" token: 3000\n"))

@@ -62,6 +62,7 @@ async def test_all_programs_that_connect_at_once_are_served(running: Site, progr
     assert [await read_error(sock) for sock in programs] == [0] * PROGRAMS
 
 
+@pytest.mark.slow
 async def test_all_programs_that_waited_for_the_ring_are_served(running: Site, programs: list[socket.socket]) -> None:
     running.service.error = errno.EAGAIN
     for sock in programs:
@@ -72,6 +73,7 @@ async def test_all_programs_that_waited_for_the_ring_are_served(running: Site, p
     await wait_until_async(lambda: len(running.services.connections) == PROGRAMS)
 
 
+@pytest.mark.slow
 async def test_programs_that_end_at_once_do_not_disconnect_others(running: Site, programs: list[socket.socket]) -> None:
     """The remaining one could be Pacemaker. The files of the others are removed."""
     for sock in programs:

@@ -219,6 +219,7 @@ async def guess(world: World, members: list[Admission], count: int) -> int:
     return sum(str(one).startswith("wrong password") for one in errors)
 
 
+@pytest.mark.slow
 async def test_wrong_passwords_are_limited_for_the_whole_cluster(world: World, monkeypatch: pytest.MonkeyPatch):
     """An attacker with many addresses gets no further by asking all members. Tokens still work."""
     await world.put(JOIN_PASSWORD, password.password_file("right"))

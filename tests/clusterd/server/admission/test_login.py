@@ -91,6 +91,7 @@ async def test_a_wrong_password_is_refused_without_saying_which_part_is_wrong(
         await world.login.log_in("10.0.0.9", user, secret)
 
 
+@pytest.mark.slow
 async def test_five_wrong_passwords_make_their_address_wait(world: LoginWorld):
     for _ in range(5):
         with pytest.raises(NotAdmitted, match="wrong user name"):
@@ -100,6 +101,7 @@ async def test_five_wrong_passwords_make_their_address_wait(world: LoginWorld):
     assert (await world.login.log_in("10.0.0.8", "admin", PASSWORD))["user"] == "admin"
 
 
+@pytest.mark.slow
 async def test_a_new_password_ends_all_sessions(world: LoginWorld):
     ticket = (await world.login.log_in("10.0.0.9", "admin", PASSWORD))["ticket"]
     await world.put(JOIN_PASSWORD, password.password_file("another-kettle-42"))
@@ -205,6 +207,7 @@ async def test_nobody_is_refused_while_the_tree_is_not_readable(world: LoginWorl
     assert world.login.identify(ticket) is not None
 
 
+@pytest.mark.slow
 async def test_an_administrator_needs_a_password_to_log_in(world: LoginWorld):
     """Without a cluster password, no password is right."""
     await world.put(JOIN_PASSWORD, b"")

@@ -284,6 +284,7 @@ def test_members_of_the_group_cannot_become_administrators_of_the_web_interface(
             member.create_web_link()
 
 
+@pytest.mark.slow
 def test_a_listing_continues_after_pages_of_hidden_entries(serve: Callable[..., ServedNode]):
     """The server skips pages with only hidden entries, because an empty page would not tell the client where the next
     one starts."""

@@ -279,6 +279,7 @@ def test_requests_are_cancelled_when_their_client_disconnects(node: ServedNode):
     wait_until(lambda: node.run_in_loop(lambda: not node.server._connections), timeout=5)  # before it times out
 
 
+@pytest.mark.slow
 def test_requests_beyond_the_limit_wait(serve: Callable[..., ServedNode]):
     """Requests beyond the limit wait in the socket until others are answered."""
     served = serve(limits=Limits(in_flight=4))

@@ -112,6 +112,7 @@ def test_a_refused_text_changes_nothing_and_is_explained() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_a_write_activates_a_text_on_a_node_that_is_ahead() -> None:
     """A node that is ahead can activate its own text, or a new text based on the one in the tree."""
 

@@ -27,6 +27,7 @@ async def test_messages_of_non_members_and_large_messages_are_refused() -> None:
     assert await send(G, 10, [], 5.0) == {"sent": 0}
 
 
+@pytest.mark.slow
 async def test_senders_wait_for_room_in_the_order_of_arrival() -> None:
     """Senders wait in order of arrival, so the queue for the token stays limited."""
     world = World()

@@ -25,6 +25,7 @@ def three_of_five() -> Socket:
     return Socket(memory, 1)
 
 
+@pytest.mark.slow
 def test_nodes_that_cannot_be_removed_together_are_removed_one_by_one() -> None:
     """Two of five nodes can be removed only one after the other."""
 
@@ -36,6 +37,7 @@ def test_nodes_that_cannot_be_removed_together_are_removed_one_by_one() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.slow
 def test_every_node_that_was_not_removed_is_reported() -> None:
     """After the first failure, the result also contains the nodes whose removal was not tried."""
 

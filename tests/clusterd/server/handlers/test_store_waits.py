@@ -38,6 +38,7 @@ async def writable(memory: MemoryCluster, seconds: float) -> list[bool]:
     return told
 
 
+@pytest.mark.slow
 def test_a_returning_node_makes_no_file_system_read_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """The store closes for a while, and writes wait until it reopens, even for longer than REOPEN_TIMEOUT."""
     monkeypatch.setattr(store_waits, "REOPEN_TIMEOUT", 0.0)

@@ -197,6 +197,7 @@ class Hours(asyncio.SelectorEventLoop):
         return self._select(0)
 
 
+@pytest.mark.slow
 def test_the_largest_file_is_written_within_the_timeout_on_slow_disks():
     """Chunks do not wait for each other while a disk is busy."""
 
