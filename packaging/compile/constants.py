@@ -69,8 +69,10 @@ def _describe(value: object) -> str:
             return f"{kind}({', '.join(sorted(map(_describe, value)))})"
         case tuple() | list():
             return f"{kind}({', '.join(map(_describe, value))})"
-        case _ if callable(value):
-            return getattr(value, "__name__", kind)
+        case type():
+            return value.__name__
+        case _ if callable(value):  # compiled functions have other types, and compiled lambdas other names
+            return "function"
         case _ if dataclasses.is_dataclass(value):
             return kind + _describe({field.name: getattr(value, field.name) for field in dataclasses.fields(value)})
     return kind

@@ -31,7 +31,7 @@ TIMEOUT = 0.6
 _HEAD = struct.Struct("!I")
 NAME = re.compile("[a-z]")
 LIMITS = Limits(7)
-TABLE = {"names": frozenset({"a", "b", "c"})}
+TABLE = {"names": frozenset({"a", "b", "c"}), "read": lambda: 0}
 """
 
 
