@@ -117,8 +117,7 @@ class LocalStore:
         if self.health is Health.LOST:
             return f"the store of this node is damaged: {self.trouble}"
         if self._unresolved:
-            text = "the other nodes have not yet confirmed the writes from before the restart"
-            return f"{text} (log index {self.state.index} of {self._unresolved}): see `clusterctl status`"
+            return "the other nodes have not yet confirmed the last writes from before the restart"
         return ""
 
     def make_report(

@@ -20,6 +20,7 @@ from clusterd.control import frames
 from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.hints import after_quorum
 from clusterd.control.responses.status import Node, Problem, Status
+from clusterd.health.quorum_hint import regain_quorum
 from clusterd.host.daily_backup import MAX_AGE, LastRun
 from clusterd.text import is_missing, join_names
 from transport.link.reasons import PathCode
@@ -241,6 +242,20 @@ def slow_network_problem(status: Status, shortfall: Shortfall | None) -> Problem
         text = "the network is slower than its timeouts, so the cluster is raising them"
         return make("quorum", None, text, None, code="network_too_slow")
     return None
+
+
+def unreadable_problem(status: Status, reason: str) -> Problem | None:
+    """Return a problem if this node needs missing nodes before it can show its files.
+
+    reason: why it refuses reads; "" if it does not.
+    """
+    if not reason or status["store"]["state"] != "syncing" or not any(map(is_missing, status["nodes"])):
+        return None
+    if status["quorum"]["quorate"] or status["cluster"].get("removed"):
+        return None  # other problems have the reason
+    way_out = regain_quorum(status)
+    text = f"the files cannot be read on {status['node']['name']}: {reason}"
+    return error("quorum", status["node"]["id"], text, way_out[0].upper() + way_out[1:], code="store_unreadable")
 
 
 def gives_way(status: Status) -> bool:

@@ -39,8 +39,8 @@ from transport.io.failures import log_failure
 from transport.io.repeat import Repeater
 
 DEFAULT_MOUNT = Path("/etc/pve")
-REPORT_DELAY = 5.0
-"""Seconds to wait for the tree before the log mentions it."""
+TREE_TIMEOUT = 10.0
+"""Seconds for which programs wait for the first tree. Afterwards, they get an error until it has arrived."""
 START_TIMEOUT = 50.0
 """Seconds after which systemd may start other services although the tree is missing.
 
@@ -92,25 +92,24 @@ class Mount:
             await self._resume(descriptor)
             self._log.info(f"took over the mount at {directory}")
         else:
+            descriptor = await loop.run_in_executor(None, mounting.mount, directory, "clusterd", True)
+            self._system.set_starting(True)
+            self._connect(descriptor)
+            self._log.info(f"mounted at {directory}")
             await self._wait_for_tree()
-            if not self._stopping.is_set():
-                descriptor = await loop.run_in_executor(None, mounting.mount, directory, "clusterd", True)
-                self._connect(descriptor)
-                self._log.info(f"mounted at {directory}")
-        if descriptor is not None:
-            assert self._kernel is not None
-            self._notify.ready(f"mounted at {directory}")
-            if directory == DEFAULT_MOUNT and self._socket_path == DEFAULT_SOCKET and os.geteuid() == 0:
-                self._withdrawing = log_failure(loop.create_task(ssh_withdrawal.follow(DEFAULT_SOCKET, self._log)))
-            await self._stopping.wait()
-            if self._replaced:
-                await self._hand_over(directory, descriptor)
-            self._notify.stopping("unmounting")
-            try:
-                await loop.run_in_executor(None, mounting.unmount, directory)
-                self._kernel.close()
-            finally:
-                await self._save_drafts()
+        assert self._kernel is not None
+        self._notify.ready(f"mounted at {directory}")
+        if directory == DEFAULT_MOUNT and self._socket_path == DEFAULT_SOCKET and os.geteuid() == 0:
+            self._withdrawing = log_failure(loop.create_task(ssh_withdrawal.follow(DEFAULT_SOCKET, self._log)))
+        await self._stopping.wait()
+        if self._replaced:
+            await self._hand_over(directory, descriptor)
+        self._notify.stopping("unmounting")
+        try:
+            await loop.run_in_executor(None, mounting.unmount, directory)
+            self._kernel.close()
+        finally:
+            await self._save_drafts()
         following.cancel()
 
     def _on_signal(self, number: int) -> None:
@@ -172,18 +171,17 @@ class Mount:
             self._stopping.set()
 
     async def _wait_for_tree(self) -> None:
-        """Delay mounting until the tree has been received, so that programs never see an empty directory."""
+        """Wait for the first tree, up to START_TIMEOUT. Programs that use the mount wait up to TREE_TIMEOUT."""
         first = asyncio.ensure_future(self._session.first_tree.wait())
         ended = asyncio.ensure_future(self._stopping.wait())
         wait = partial(asyncio.wait, (first, ended), return_when=asyncio.FIRST_COMPLETED)
-        done, _ = await wait(timeout=REPORT_DELAY)
+        done, _ = await wait(timeout=TREE_TIMEOUT)
+        self._system.set_starting(False)
+        self._pump()
         if not done:
-            self._log.info("daemon: waiting for the file tree before mounting")
+            self._log.warning("daemon: no file tree yet, so all files fail with EIO: run clusterctl status")
             self._notify.status("waiting for clusterd")
-            done, _ = await wait(timeout=START_TIMEOUT - REPORT_DELAY)
-        if not done:
-            self._notify.ready("waiting for clusterd")
-            await wait()
+            await wait(timeout=START_TIMEOUT - TREE_TIMEOUT)
         first.cancel()
         ended.cancel()
 

@@ -51,7 +51,10 @@ def _open_special(core: Core, request: Request, name: str, flags: int) -> None:
 
     def found(text: bytes | None) -> None:
         core.root.update_text(name, text)
-        core.out.append(replies.opened(request.unique, core.root.open_text(name), Opened.DIRECT_IO))
+        if (handle := core.root.open_text(name)) is None:
+            core.reply_error(request, errno.EIO)
+        else:
+            core.out.append(replies.opened(request.unique, handle, Opened.DIRECT_IO))
 
     core.fetch(name, found)
 

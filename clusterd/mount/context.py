@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from cfs.limits import FILES_LEVEL, NAME_BYTES
+from cfs.node_status.special_files import format_vmlist
+from cfs.tree.guests import KINDS, parse_guest_path
 from clusterd.mount.batches import Batches
 from clusterd.mount.drafts import Changed, Drafts
 from clusterd.mount.events import Failure, Fetch, KernelChange, Output
@@ -135,13 +137,29 @@ class Core:
         self.batches.add(KernelChange(token, parts), mark is not None and mark["level"] >= FILES_LEVEL)
 
     def fetch(self, name: str, then: Callable[[bytes | None], None]) -> None:
-        """Request the text of a special file from the daemon. `then` receives None if the daemon is unreachable."""
+        """Request the text of a special file from the daemon. `then` receives None if the daemon is unreachable.
+
+        `.vmlist` is then made from the mirror, because an old or empty list would hide guests.
+        """
+
+        def answered(text: bytes | None) -> None:
+            then(self._list_guests() if text is None and name == ".vmlist" else text)
+
         if not self.connected:
-            then(None)
+            answered(None)
             return
         token = self.new_number()
-        self.fetches[token] = then
+        self.fetches[token] = answered
         self.out.append(Fetch(token, name))
+
+    def _list_guests(self) -> bytes:
+        entries = self.mirror.entries_in
+        files = (
+            file for node in entries("nodes") for kind in KINDS for file in entries(f"nodes/{node}/{kind}").values()
+        )
+        guests = ((parse_guest_path(file.path), file) for file in files if not file.directory)
+        rows = [(guest.number, guest.node, guest.kind, file.revision) for guest, file in guests if guest]
+        return format_vmlist(self.mirror.revision, rows).encode()
 
     def _on_retired(self, node: Inode) -> None:
         self.out.append(replies.invalidate_inode(node.number, -1))

@@ -96,7 +96,7 @@ class DaemonClient:
             except ClientError as error:
                 if not self._reported and (self._system.connected or self._failures):
                     self._reported = True
-                    effect = "files are read-only" if self.first_tree.is_set() else "not mounting yet"
+                    effect = "files are read-only" if self.first_tree.is_set() else "no files yet"
                     self._log.warning(f"daemon: unreachable, {effect}: {error.message}")
             was_connected, self._leaving = self._system.connected, False
             self._system.on_disconnected()  # even without a mark, because events may have arrived

@@ -3,7 +3,8 @@
 Reads are answered immediately from the mirror (mirror.py). A change is answered once the daemon has made it durable and
 the mirror shows it; new temporary files are the exception (drafts.py). While the daemon is unreachable or its store is
 read-only, all changes and attempts to open a file for writing fail with EROFS. During a restart, they wait instead
-(held_requests.py). docs/reference/mounted-tree.md lists the calls and their error numbers.
+(held_requests.py). Until the first tree has arrived, every path fails with EIO, so that no file seems to be missing.
+docs/reference/mounted-tree.md lists the calls and their error numbers.
 
 The kernel caches attributes and contents until it is notified of a change, and names for a second (NAME_VALID in
 context.py). It does not cache missing names.
@@ -24,7 +25,7 @@ from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import Notification
 from clusterd.mount.fuse.requests import Request
 from clusterd.mount.handles import Caller, Result
-from clusterd.mount.held_requests import HeldRequests
+from clusterd.mount.held_requests import NEED_TREE, HeldRequests
 from clusterd.mount.late_releases import Lock
 from clusterd.mount.mirror import File
 from clusterd.mount.nodes import ROOT, Inode
@@ -109,7 +110,9 @@ class FileSystem:
         if request.pid in self._core.retries:
             self._track_retry(request)
         handler = _HANDLERS.get(kind)
-        if handler is not None:
+        if self._core.mirror.mark is None and kind in NEED_TREE:
+            self._core.reply_error(request, errno.EIO)
+        elif handler is not None:
             handler(self._core, request, request.body)
         else:
             self._core.reply_error(request, _REFUSED.get(kind, errno.ENOSYS))
@@ -215,6 +218,11 @@ class FileSystem:
     def accepts_changes(self) -> bool:
         """True if the tree was writable at the last report, or if changes are waiting for a restart to end."""
         return self._core.ownership.writable or self._core.restarting
+
+    def set_starting(self, starting: bool) -> None:
+        """Make programs wait for the first tree, or end that wait."""
+        self._held.starting = starting
+        self._core.out.append(Released(self._held.release()))
 
     def on_restart(self, texts: Mapping[str, str]) -> None:
         """Make changes wait until `on_restart_ended`, unless they are being refused anyway.

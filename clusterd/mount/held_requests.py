@@ -2,7 +2,8 @@
 
 While the daemon restarts, requests for changes are held. While this process is being replaced (handover.py), so are
 those that report the daemon's state. A held request has had no effect yet, so the next process can serve it. Reads are
-never held. The memory is bounded, because the kernel blocks a thread for each request or limits their number.
+held only on a new mount, until it has a tree. The memory is bounded, because the kernel blocks a thread for each
+request or limits their number.
 """
 
 from __future__ import annotations
@@ -16,22 +17,25 @@ from clusterd.mount.nodes import ROOT
 
 _ASKING = (requests.GetAttributes, requests.Open, requests.SetAttributes, requests.Write)
 """Requests about a link or a special file whose answer depends on the daemon."""
+NEED_TREE = (requests.Lookup, requests.OpenDirectory, requests.SetAttributes)
+"""The requests with which any use of the tree begins."""
 
 
 class HeldRequests:
     """The requests that wait for the end of a restart, in the order of their arrival.
 
-    paused: True while this process is being replaced, or has just replaced another one.
+    paused:   True while this process is being replaced, or has just replaced another one.
+    starting: True while a new mount waits for its first tree.
     """
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self._requests: list[Request] = []
-        self.paused = False
+        self.paused = self.starting = False
 
     def hold(self, request: Request) -> bool:
         """Keep the request and return True if it must wait."""
-        if not (self.paused or self._core.restarting) or not self._must_wait(request):
+        if not (self.paused or self.starting or self._core.restarting) or not self._must_wait(request):
             return False
         self._requests.append(request)
         return True
@@ -43,6 +47,8 @@ class HeldRequests:
 
     def _must_wait(self, request: Request) -> bool:
         core, body = self._core, request.body
+        if self.starting:
+            return isinstance(body, NEED_TREE)
         if isinstance(body, requests.Flush | requests.Release):
             handle = core.handles.get(body.handle)
             return handle is not None and handle.buffer is not None and handle.buffer.changed

@@ -61,10 +61,12 @@ class RootDirectory:
             self._stale.add(name)
             self._texts[name] = mark_stale(self._texts[name].decode()).encode()
 
-    def open_text(self, name: str) -> int:
-        """Open a special file. Return a handle for reading its current text."""
+    def open_text(self, name: str) -> int | None:
+        """Open a special file. Return a handle for reading its current text, or None if no text is known."""
+        if name not in self._texts:
+            return None
         self._last += 1
-        self._open[self._last] = self._texts.get(name, b"")
+        self._open[self._last] = self._texts[name]
         return self._last
 
     def text_of(self, handle: int) -> bytes | None:

@@ -48,13 +48,14 @@ class Mount:
     def is_running(self) -> bool:
         return self._process is not None and self._process.poll() is None
 
-    def start(self) -> None:
+    def start(self, wait: bool = True) -> None:
         """Start the mount with the rights that its unit gives it, and wait until its files are present."""
         write_program("clusterd-mount", self.log.parent)
         options = {"--mount": str(self.path), "--socket": self.socket}
         command = unit_command("clusterd-mount", self.log.parent, options)
         self._process = start_process(command, self.log, cwd=ROOT)
-        wait_until(self._is_ready, f"a mount at {self.path}; its log is {self.log}")
+        if wait:
+            wait_until(self._is_ready, f"a mount at {self.path}; its log is {self.log}")
 
     def _is_ready(self) -> bool:
         assert self.is_running(), f"clusterd-mount has exited:\n{self.log.read_text(errors='replace')}"

@@ -17,6 +17,7 @@ from clusterd.auth.credentials import WEB_USER, peer_of
 from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.control import sockets
 from clusterd.host import proxmox
+from clusterd.host.deadlines import call_within
 from clusterd.host.deadlines import systemctl as systemctl
 from clusterd.host.process_stat import read_stat
 from clusterd.host.program import module_command
@@ -158,13 +159,17 @@ def wait_for_companions(paths: NodePaths) -> None:
     Services that are not running are not waited for. If a service fails, the cluster works without it, and the
     service's log contains the reason.
     """
-    from clusterd.mount import mounting
-
-    ready = {"clusterd-mount": lambda: mounting.mounted_type(MOUNT) is not None, "clusterd-web": _accepts_browsers}
+    ready = {"clusterd-mount": _shows_files, "clusterd-web": _accepts_browsers}
     deadline = Deadline(COMPANIONS_TIMEOUT)
     for name, is_ready in ready.items():
         while detached.is_running(paths, name) and not is_ready() and deadline.left:
             deadline.sleep()
+
+
+def _shows_files() -> bool:
+    with contextlib.suppress(ClientError):
+        return call_within(COMPANIONS_TIMEOUT, lambda: os.path.lexists(MOUNT / "local"), "the mount did not respond")
+    return False
 
 
 def _accepts_browsers() -> bool:

@@ -115,6 +115,7 @@ class ClusterProblems:
             found = [slow, *(one for one in found if one["code"] != "no_quorum")]
         if self._node.replica.missing_writes() and not self._node.replica.failed_disks:
             found = [{**one, "fix": self._repair_hint()} if one["code"] == "store_read_only" else one for one in found]
+        found += filter(None, [problems.unreadable_problem(status, self._node.replica.read_refusal())])
         shared = [*self._store_problems(status["quorum"]["members"]), *self._shared]
         if status["cluster"].get("removed"):  # the arbiter is no longer this node's concern
             shared = [one for one in shared if one["check"] != device_summary.CHECK]

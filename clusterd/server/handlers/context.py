@@ -105,6 +105,8 @@ class HandlerContext:
         if reason := self.node.replica.read_refusal():
             if self.node.replica.status().state == "damaged":
                 reason += f". {self.views.problems.way_out()}"
+            else:
+                reason += ": see `clusterctl status`"
             raise Refused(reason)
 
     def stays_quorate(self) -> bool:

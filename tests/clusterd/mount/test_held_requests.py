@@ -26,7 +26,7 @@ CHANGES: dict[str, Callable[[Mount], Call[Any]]] = {
 
 
 def restarting(mount: Mount) -> Mount:
-    mount.system.on_restart({".vmlist": "the last guests"})
+    mount.system.on_restart({".version": "the last versions"})
     mount.disconnect()
     return mount
 
@@ -66,7 +66,7 @@ def test_readers_do_not_wait(store: Store) -> None:
     mount = restarting(store.mount())
     begun(mount, mount.save(ME, "file", b"new"))
     assert mount.run(OTHER, mount.content(OTHER, "file")) == b"old"
-    assert mount.run(OTHER, mount.content(OTHER, ".vmlist")) == b"the last guests"
+    assert mount.run(OTHER, mount.content(OTHER, ".version")) == b"the last versions"
     assert mount.run(OTHER, mount.names("dir")) == ["inside"]
     assert mount.run(OTHER, mount.stat("local")).mode & 0o777 == 0o555
 

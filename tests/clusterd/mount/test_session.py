@@ -144,7 +144,7 @@ async def test_a_daemon_that_comes_back_is_found_soon(daemon: Daemon, monkeypatc
     with pytest.raises(asyncio.CancelledError):
         await daemon.session.follow()
     assert max(pauses) <= 0.2
-    assert daemon.log.lines == ["daemon: unreachable, not mounting yet: no daemon is listening on socket {}"]
+    assert daemon.log.lines == ["daemon: unreachable, no files yet: no daemon is listening on socket {}"]
 
 
 async def test_incomplete_step_is_discarded_if_a_new_connection_is_lost_too(daemon: Daemon, store: Store) -> None:

@@ -33,7 +33,7 @@ NOT_KEPT = {
     "_core.nodes": "_on_retired",
     "_core.ownership": "node_name owner group _fixed_group",
     "_core.root": "_ownership",
-    "_held": "_core",
+    "_held": "_core starting",
 }
 """The attributes that are settings, caches, derived from others, or empty in an idle file system."""
 
@@ -123,7 +123,7 @@ def test_the_next_process_serves_everything_without_a_daemon(store: Store) -> No
     mount.away = True
     mount.take_over(mount.snapshot())
     assert mount.run(ME, mount.content(ME, "dir/inside")) == b"inside"
-    assert mount.run(ME, mount.content(ME, ".vmlist")) == b".vmlist of 1\n"
+    assert mount.run(ME, mount.content(ME, ".version")) == b".version of 1\n"
     assert mount.system._core.ownership.group == 33
 
 
