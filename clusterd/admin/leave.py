@@ -205,7 +205,7 @@ def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone
                     _check_guests(client, name, force, alone)
                 elif not (force or alone) and (protected := read_belongings(paths, [name]).protected):
                     commands = join_first([f"`clusterctl guest unprotect {number}`" for number in protected])
-                    raise Conflict("leaving would pause or kill the protected guests", f"run {commands}")
+                    raise Conflict("leaving would kill the protected guests", f"run {commands}")
             if not alone and len(config.transport.nodes) > 1 and client.quorum()["quorate"]:
                 for sentence in authority_clients.find_affected(client, name):
                     report.warn(sentence)

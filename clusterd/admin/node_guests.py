@@ -6,9 +6,10 @@ import json
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from clusterd.admin.report import Report
-from clusterd.client import Client, Failed
+from clusterd.client import Client, ClientError, Failed
 from clusterd.host import extensions
 from clusterd.paths import STORAGES, moving_lease
+from clusterd.text import label_list
 
 if TYPE_CHECKING:
     from clusterd.client.lease import Lease
@@ -62,6 +63,24 @@ def find_dependent(client: Client, node: str) -> list[int]:
     return [vmid for manager in extensions.load_all("guests").values() for vmid in manager.find_dependent(client, node)]
 
 
+def describe_running(client: Client, node: Node) -> str:
+    """Say for how long an absent node may still run its guests; "" if it has none. Needs no quorum."""
+    name, limits = node["name"], dict[int, float]()
+    try:
+        guests = _list_known_guests(client, name)
+        for manager in extensions.load_all("guests").values() if guests else ():
+            limits |= manager.read_longest_runs(client, node["id"])
+    except ClientError:  # the files cannot be read
+        return f"if {name} is only cut off, it may still run guests"
+    parts = []
+    if protected := sorted(guests & limits.keys()):
+        seconds = max(limits[vmid] for vmid in protected)
+        parts.append(f"the protected {label_list('guest', protected)} for up to {seconds:.0f} s without a majority")
+    if others := sorted(guests - limits.keys()):
+        parts.append(f"{label_list('guest', others)} without any time limit")
+    return f"if {name} is only cut off, it may still run {', and '.join(parts)}" if parts else ""
+
+
 def lock(client: Client, node: Node, command: str) -> Lease:
     """Return the lease that keeps two commands from moving a node's guests in opposite directions.
 
@@ -79,5 +98,9 @@ def describe_ways_out(guests: list[GuestOutcome]) -> str:
 def _list_guests(client: Client, node: str) -> set[int]:
     """Return the numbers of a node's virtual machines and containers, with all acknowledged changes."""
     client.files([STORAGES], linearizable=True)
+    return _list_known_guests(client, node)
+
+
+def _list_known_guests(client: Client, node: str) -> set[int]:
     listed = json.loads(client.special(".vmlist")["text"]).get("ids", {})
     return {int(vmid) for vmid, guest in listed.items() if guest["node"] == node}

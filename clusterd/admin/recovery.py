@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from clusterd.admin.node_guests import describe_running
 from clusterd.admin.recovery_text import describe_damage, describe_result, describe_situation, find_obstacle
 from clusterd.client import Client, Conflict, Failed, NoDaemon
 from clusterd.health.problems import gives_way
@@ -80,7 +81,9 @@ def _recover_cluster(client: Client, operator: Operator, dry_run: bool) -> Outco
         text = "this node has left the others because of its disk, so there is nothing to recover from here"
         raise Failed(text, f"nothing was changed; {regain_quorum(status)}")
     plan = client.recovery()
-    situation = "\n".join(describe_situation(plan, dry_run, status["nodes"]))
+    missing = {one["id"] for one in plan["missing"]}
+    running = [describe_running(client, node) for node in status["nodes"] if node["id"] in missing]
+    situation = "\n".join(describe_situation(plan, dry_run, status["nodes"], running))
     if dry_run or not plan["needed"]:
         return Outcome(plan, situation)
     operator.note(situation)

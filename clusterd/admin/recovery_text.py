@@ -18,10 +18,13 @@ _WIDTH = 79
 _NOTHING = "There is nothing to recover: a majority of the nodes is online and synced."
 
 
-def describe_situation(seen: Recovery, dry_run: bool, nodes: Sequence[Node] = ()) -> Iterator[str]:
+def describe_situation(
+    seen: Recovery, dry_run: bool, nodes: Sequence[Node] = (), running: Iterable[str] = ()
+) -> Iterator[str]:
     """Yield the lines shown before the confirmation: nodes, possible losses and the plan.
 
-    nodes: the configured nodes, to name those that sleep.
+    nodes:   the configured nodes, to name those that sleep.
+    running: for each missing node, how long it may still run its guests, or "".
     """
     if not seen["needed"]:
         yield _NOTHING
@@ -56,6 +59,8 @@ def describe_situation(seen: Recovery, dry_run: bool, nodes: Sequence[Node] = ()
             f"Make sure that {names} {_is(seen['missing'])} switched off and will stay off until reinstalled. "
             "A node that has only lost its connection is still running and may continue on its own."
         )
+        for text in filter(None, running):
+            yield from _wrapped(printable(f"{text[0].upper()}{text[1:]}."))
     if dry_run:
         yield f"\nTo recover without confirmation, run: clusterctl recover --yes {seen['revision']}"
 

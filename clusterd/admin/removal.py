@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from clusterd.admin import authority_clients
+from clusterd.admin import authority_clients, node_guests
 from clusterd.admin.exposure import find_exposures
 from clusterd.admin.node_lookup import find_node
 from clusterd.admin.report import Recorder, Report
@@ -97,6 +97,8 @@ def remove_node(
         name, left = node["name"], _check_removal(client, node, even_online, force)
         for sentence in authority_clients.find_affected(client, name):
             recorder.warn(sentence)
+        if not node["online"] and (running := node_guests.describe_running(client, node)):
+            recorder.warn(running)
         if not dry_run:
             confirm(f"Remove {name} (id {node['id']}) from the cluster?")
             remove_from_nodelist(client, node, recorder)

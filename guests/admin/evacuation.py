@@ -19,6 +19,7 @@ from guests.cluster.orphans import SHARED_FILES, find_takers
 from guests.cluster.overview import find_other_manager, read_overview, read_reports
 from guests.cluster.tree import Guest
 from guests.config.options import read_workers
+from guests.core.timing import longest_run
 
 _T = TypeVar("_T")
 _TRANSFER = move.Transfer(move.DEFAULT_MAX_PAUSE)
@@ -37,6 +38,16 @@ def bring_back(client: Client, node: str, report: Report, *, dry_run: bool) -> l
 def find_dependent(client: Client, node: str) -> list[int]:
     """Run `read_dependent` with the rights of `client`."""
     return _run(client, Recorder(), lambda session: read_dependent(session.cluster, node))
+
+
+def read_longest_runs(client: Client, node: int) -> dict[int, float]:
+    """Return `longest_run` for each protected guest of the node with this id. Needs no quorum."""
+
+    async def read(session: Session) -> list[tuple[int, float]]:
+        protections = await tree.read_protections(session.cluster)
+        return [(vmid, longest_run(one)) for vmid, one in protections.items() if one.node == node]
+
+    return dict(_run(client, Recorder(), read))
 
 
 class _Steps(Recorder):

@@ -311,7 +311,10 @@ def _report_findings(report: Report, source: str, target: str, found: dict[str, 
     if found["fenced"]:
         report(f"the guest is protected, so {source} has killed it by now")
         return
-    report.warn(f"if {source} is only cut off, the guest still runs there")
+    until = "until it is stopped"
+    if seconds := found.get("longest_run_s"):
+        until = f"for up to {seconds:.0f} s after the loss of the majority"
+    report.warn(f"if {source} is only cut off, the guest still runs there, {until}")
     if found["unlocked"]:
         report.warn(f"{', '.join(found['unlocked'])}: block devices have no lock, so two may run and destroy the data")
     if found["locked"]:

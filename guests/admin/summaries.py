@@ -32,7 +32,7 @@ def describe_protection(result: Protected, owner: str) -> list[str]:
     """Describe what happens to a protected guest without quorum, and if its node `owner` fails."""
     after, nodes = f"{result['restart_after_s']:g} s", " or ".join(result["nodes"])
     offer = f"offers its copy after {after}, and waits for `clusterctl guest take`"
-    killed = f"Without quorum, it is paused, and killed after {result['patience_s']} s."
+    killed = f"Without quorum, it runs on, and is killed after {result['patience_s']} s."
     restarted = f"If {owner} fails, {nodes} {offer if result['asks'] else f'restarts it after {after}'}."
     return [killed, restarted]
 

@@ -31,7 +31,7 @@ async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_
     """Restart a guest elsewhere if its node fails.
 
     Checks the votes, the watchdogs and the disks first. Without quorum, the guest
-    is paused, and killed after its patience. Another node starts it 25 s later.
+    runs on, and is killed after its patience. Another node starts it 25 s later.
     """
     guest = await session.read_guest(vmid)
     result = await standby.protect(session, guest, patience, dry_run=dry_run)

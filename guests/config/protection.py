@@ -18,7 +18,7 @@ DEFAULT_PATIENCE, MAX_PATIENCE = 10, 3600
 class Protection(NamedTuple):
     """The automatic restart settings of a guest.
 
-    patience: seconds for which the guest stays paused on a node without quorum, before it is killed.
+    patience: seconds for which the guest runs on a node without quorum, before it is killed.
     node:     the id of the node that runs the guest, or 0 if the guest was stopped on purpose. A node only ever
               writes its own id, and thereby guarantees to kill the guest in time.
     relaxed:  the mark of planned work: the seconds for which that node's guard may ignore a lost majority, or 0.

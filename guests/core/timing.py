@@ -3,8 +3,7 @@
 Let T be the last time at which the guest's node confirmed that it was part of a majority, or the end of planned work
 (planned_work.py) if that is later. Let P be the guest's patience: how long the guest may survive without a majority.
 
-    T            the guard (guests/fencing/guard.py) pauses the guest, and resumes it if the majority returns in time
-    T + P        the guard kills the guest
+    T + P        the guard (guests/fencing/guard.py) kills the guest, which has run on until then
     T + P + 5    systemd kills the guard if it hangs or its guests have not exited; this may take up to 3 s
     T + P + 13   the fence unit has killed the guests; otherwise, it reboots the host
     T + P + 23   the hardware watchdog has reset the host if its systemd or kernel hangs
@@ -18,7 +17,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from enum import Enum
 
 from guests.config.protection import Protection
 from guests.core.planned_work import PlannedWork
@@ -29,10 +27,9 @@ MAX_WATCHDOG = 10
 """The longest timeout of the hardware watchdog, in seconds, for which MARGIN suffices."""
 
 
-class Action(Enum):
-    RUN = "run"
-    PAUSE = "pause"
-    KILL = "kill"
+def longest_run(protection: Protection) -> float:
+    """Return the seconds after which a guest has certainly ended on a node that has lost the majority."""
+    return protection.relaxed + protection.patience + MARGIN
 
 
 class Isolation:
@@ -41,26 +38,23 @@ class Isolation:
     def __init__(self, now: float) -> None:
         self._confirmed = now  # the time of the last request whose answer was a majority
         self._since = self._now = now
-        self._majority = False
 
     def on_answer(self, asked: float, now: float, majority: bool) -> None:
         """Record the result of a quorum query that was sent at `asked`. Without an answer, `majority` is False.
 
         All time since the last confirmed majority counts as isolation, even if the guard was not running.
         """
-        self._since, self._now, self._majority = self._confirmed, now, majority
+        self._since, self._now = self._confirmed, now
         if majority:
             self._confirmed = asked
 
-    def judge(self, patience: float, relaxed_until: float = 0.0) -> Action:
-        """Decide whether a guest runs, pauses or is killed, based on the last quorum query.
+    def must_kill(self, patience: float, relaxed_until: float = 0.0) -> bool:
+        """Return True if a guest must be killed, based on the last quorum query.
 
         patience:      how many seconds this node may be without a majority before the guest is killed.
         relaxed_until: the time until which the guest needs no majority, because of planned work.
         """
-        if self._now - max(self._since, relaxed_until) >= patience:
-            return Action.KILL
-        return Action.RUN if self._majority or self._now < relaxed_until else Action.PAUSE
+        return self._now - max(self._since, relaxed_until) >= patience
 
 
 class Absences:

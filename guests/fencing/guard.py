@@ -1,4 +1,4 @@
-"""Pauses and then kills this node's protected guests when the node is not part of a majority (guests/core/timing.py).
+"""Kills this node's protected guests once it has been without a majority for too long (guests/core/timing.py).
 
 This guard runs as a small separate process, so that restarting clusterd-guests does not affect any guest. It controls
 QEMU with signals, because QEMU's monitor may hang. Whenever the guard exits, systemd starts
@@ -21,7 +21,7 @@ from clusterd.host.process_stat import read_stat
 from clusterd.host.systemd import Notifier
 from clusterd.host.waiting import Deadline
 from guests.core.majority import configured_votes, has_majority
-from guests.core.timing import Action, Isolation
+from guests.core.timing import Isolation
 from guests.qemu.paths import HostPaths, Process
 
 if TYPE_CHECKING:
@@ -40,7 +40,7 @@ def boot_time() -> float:
 
 
 class Guard:
-    """Pauses, resumes or kills this node's protected guests, depending on whether the node is part of a majority."""
+    """Kills each protected guest of this node whose patience has run out."""
 
     def __init__(self, cluster: Client, paths: HostPaths, log: BoundLogger) -> None:
         self._cluster = cluster
@@ -50,31 +50,22 @@ class Guard:
         self._votes = 0  # the configured ones
         self._counted: tuple[object, float] = None, 0.0  # the ring with its votes, and the time, of that count
         self._killed: set[Process] = set()
-        self._paused: set[Process] = set()  # only for the log, because a QEMU can send itself the same signals
 
     def enforce(self) -> bool:
-        """Query the quorum state once, and pause, resume or kill the protected guests accordingly.
+        """Query the quorum state once, and kill the protected guests whose patience has run out.
 
         Return False if a QEMU process has been killed but has not exited yet.
         """
         self.ask()
         for name, process, patience, relaxed_until in self._paths.protected():
-            action, is_paused = self._isolation.judge(patience, relaxed_until), process.is_paused()
-            if action is Action.KILL and process not in self._killed:
+            if process in self._killed:
+                continue
+            if self._isolation.must_kill(patience, relaxed_until):
                 process.send(signal.SIGKILL)
                 self._killed.add(process)
                 self._log.warning(f"guest {name}: killed: no majority for {patience} s, so another node may start it")
-            elif action is Action.PAUSE and not is_paused and process not in self._killed:
-                process.send(signal.SIGSTOP)
-                if process not in self._paused:
-                    self._log.warning(f"guest {name}: paused: this node is not part of a majority")
-                self._paused.add(process)
-            elif action is Action.RUN and is_paused:
+            elif process.is_paused():  # the guard of version 0.3.0, which this one has replaced, paused guests
                 process.send(signal.SIGCONT)
-                if process in self._paused:
-                    self._log.info(f"guest {name}: continues: this node is part of a majority again")
-                self._paused.discard(process)
-        self._paused = {process for process in self._paused if process.exists()}
         self._killed = {process for process in self._killed if process.exists()}
         return not self._killed
 

@@ -80,7 +80,7 @@ class Instance:
         else:
             for record in ("patience", "relaxed"):
                 (self.folder / record).unlink(missing_ok=True)
-            self.process.send(signal.SIGCONT)  # the guard may have paused it
+            self.process.send(signal.SIGCONT)  # a signal may have stopped it
 
     @property
     def relaxed_until(self) -> float:

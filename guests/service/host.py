@@ -263,7 +263,7 @@ class Host:
         if instance is None:
             return GuestState()
         if instance.process.is_paused():
-            return GuestState("paused", since, detail="its node is not part of a majority" if instance.patience else "")
+            return GuestState("paused", since, detail="a signal has stopped its QEMU")
         if instance.status == "running":
             pending, addresses = " ".join(self.pending.get(vmid, [])[:8])[:120], " ".join(instance.addresses)
             return GuestState("running", since, pending=pending, addresses=addresses)

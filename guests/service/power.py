@@ -94,7 +94,7 @@ async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
 
 async def _resume(host: Host, activity: Activity, guest: Guest, instance: Instance) -> bool:
     if instance.process.is_paused():
-        raise Conflict(f"guest {guest.vmid} is paused by the guard or by a signal", "run `clusterctl status`")
+        raise Conflict(f"guest {guest.vmid} is paused by a signal", "run `clusterctl status`")
     status = await instance.read_status()
     if status == "running":
         return False

@@ -16,6 +16,7 @@ from guests.config.machine import Machine, parse_machine
 from guests.config.protection import Protection, protection_path
 from guests.config.storage import Storages, Volume
 from guests.core.majority import majority_ring
+from guests.core.timing import longest_run
 from guests.fencing.guard import boot_time
 from guests.service.activity import Activity, Caller
 from guests.service.arrival import Arrival, check_machine, finish_arrival, require_cleaned_up
@@ -72,6 +73,7 @@ async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tupl
             "locked": [str(one) for one in shared if one.owner and one.storage.kind == "dir"],
             "unlocked": [str(one) for one in shared if one.storage.kind != "dir"],
             "protected": bool(orphan.protection and orphan.protection.node),
+            "longest_run_s": longest_run(orphan.protection) if orphan.protection and orphan.protection.node else None,
         }
 
 

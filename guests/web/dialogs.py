@@ -111,7 +111,7 @@ def _take(row: GuestRow, overview: Overview) -> Dialog:
 
 
 def _protect(row: GuestRow, _: Overview) -> Dialog:
-    text = "If its node fails, another node restarts it. Without quorum, it is paused, and killed after its patience."
+    text = "If its node fails, another node restarts it. Without quorum, it is killed after its patience."
     patience = Field("--patience", "Patience in seconds", type="number", value=str(row["patience_s"] or 10))
     return Dialog("guest protect", "Protect", text, (patience,), "Protect", "")
 

@@ -52,7 +52,7 @@ def test_a_protected_guest_does_not_notice_the_restart_of_all_services(site: Sit
         check_counting(site, vmid)
         site.boot(1)
     wait_until(lambda: "relaxed" not in site.read(f"ha/guests/{vmid}"), "the end of the mark")
-    assert not guard.exists() and f"guest {vmid}: paused" not in (site.folder / "n1/services.log").read_text()
+    assert not guard.exists()
     site.check_runs_only_on(vmid, 1)
     site.cluster.cut("1", "2,3")
     wait_until(lambda: 1 not in site.qemus(vmid), "the new guard to kill the guest")

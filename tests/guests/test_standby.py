@@ -77,13 +77,14 @@ def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site)
     site.check_runs_only_on(ordinary, 1)
 
 
-def test_a_short_outage_only_pauses_a_protected_guest(site: Site) -> None:
+def test_a_protected_guest_runs_through_a_short_outage(site: Site) -> None:
     """The protection moves with the guest."""
     vmid = site.start_guest(2, shared=True, direct=True)
     site.run("protect", vmid, "--patience", 30)
     site.run("migrate", vmid, "n1", "--online")
     isolate(site)
-    wait_until(lambda: site.state(vmid, 1) == "paused", "paused")
+    for _ in range(3):
+        site.wait_counting(vmid)
     assert "n1 may still run it for" in site.attempt("take", vmid, "--from", "n1", "--yes").fails(6)
     site.repair()
     site.check_runs_only_on(vmid, 1)

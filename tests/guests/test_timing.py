@@ -1,4 +1,4 @@
-"""Tests the times at which a guest is paused, killed and restarted. The simulator runs these cores under faults."""
+"""Tests the times at which a guest is killed and restarted. The simulator runs these cores under faults."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ import pytest
 from guests.config.protection import Protection
 from guests.core.majority import find_quorum_obstacles, has_majority
 from guests.core.planned_work import PlannedWork
-from guests.core.timing import Absences, Action, Isolation
+from guests.core.timing import Absences, Isolation
 
 GUEST = 100, Protection(10, 1), PlannedWork()
 
 
-def test_a_guest_is_paused_continues_or_is_killed() -> None:
+def test_a_guest_runs_until_its_patience_is_over() -> None:
     """A majority that returns after the patience, as after a suspend of the host, does not save it."""
     silence, seen = Isolation(0.0), []
     for now, majority in ((1.0, True), (2.0, False), (10.9, True), (21.0, True)):
         silence.on_answer(now, now, majority)
-        seen.append(silence.judge(10))
-    assert seen == [Action.RUN, Action.PAUSE, Action.RUN, Action.KILL]
+        seen.append(silence.must_kill(10))
+    assert seen == [False, False, False, True]
 
 
 def test_a_ring_that_was_not_seen_prevents_a_restart() -> None:

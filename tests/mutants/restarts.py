@@ -329,8 +329,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "mount-holds-no-change",
         "clusterd/mount/held_requests.py",
-        "not (self.paused or self._core.restarting) or",
-        "not self.paused or",
+        "self.starting or self._core.restarting) or",
+        "self.starting) or",
         "L9",
         "Changes on the mount fail while its daemon restarts.",
         harness="test:clusterd/mount/test_held_requests.py::test_a_change_waits_for_the_end_of_the_restart",

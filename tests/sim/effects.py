@@ -81,7 +81,6 @@ SINGLE = (
 )
 # What has happened to protected guests (tests/sim/guests/).
 GUESTS = (
-    "guests paused",
     "guests killed",
     "guests fenced",
     "guests taken",

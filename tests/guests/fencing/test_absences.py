@@ -11,7 +11,7 @@ from guests.cluster.majority import require_majority
 from guests.config.protection import Protection
 from guests.core.majority import find_quorum_obstacles
 from guests.core.planned_work import PlannedWork
-from guests.core.timing import MARGIN, Absences, Action, Isolation
+from guests.core.timing import MARGIN, Absences, Isolation
 
 ALL, OTHERS = [1, 2, 3], [2, 3]
 GUEST = 100, Protection(10, 1), PlannedWork()
@@ -45,8 +45,10 @@ def test_the_count_starts_again_after_verdicts_were_missed() -> None:
     assert absences.remaining(*GUEST, 100, "ring") == 10 + MARGIN
 
 
-def test_no_guest_runs_before_the_first_answer() -> None:
-    assert Isolation(0.0).judge(1) is Action.PAUSE
+def test_the_patience_counts_from_the_start_of_the_guard() -> None:
+    isolation = Isolation(5.0)
+    isolation.on_answer(6.0, 6.0, False)
+    assert isolation.must_kill(1) and not isolation.must_kill(2)
 
 
 def status(votes: list[int], present: int, arbiter: int = 0, flag: str = "Quorate") -> dict:

@@ -35,7 +35,7 @@ def add_votes(rack: Rack, votes: int) -> None:
         pytest.param(lambda rack: setattr(rack.n1.daemon, "read_quorum", raising(NoDaemon(""))), id="no daemon"),
     ],
 )
-def test_a_guest_is_paused_without_a_majority_and_killed_after_its_patience(
+def test_a_guest_runs_on_without_a_majority_and_is_killed_after_its_patience(
     rack: Rack, lose_majority: Callable[[Rack], None]
 ) -> None:
     rack.start_protected(patience=3)
@@ -45,7 +45,7 @@ def test_a_guest_is_paused_without_a_majority_and_killed_after_its_patience(
     for seconds in (0.5, 2, 1):
         rack.wait(seconds)
         seen.append(rack.n1.condition())
-    assert seen == ["running", "frozen", "frozen", "killed"]
+    assert seen == ["running", "running", "running", "killed"]
 
 
 def test_a_guest_continues_if_the_majority_returns_in_time(rack: Rack) -> None:
@@ -57,14 +57,14 @@ def test_a_guest_continues_if_the_majority_returns_in_time(rack: Rack) -> None:
     assert rack.n1.condition() == "running"
 
 
-def test_each_signal_is_sent_and_logged_once(rack: Rack) -> None:
+def test_a_kill_is_logged_once(rack: Rack) -> None:
     rack.start_protected(patience=2)
     rack.n1.qemus["100"].hangs = True
     rack.logged.clear()
     for change, seconds in ((lambda: rack.cut(rack.n1), 1), (rack.heal, 1), (lambda: rack.cut(rack.n1), 3)):
         change()
         rack.wait(seconds)
-    assert [line.split(": ")[1] for line in rack.logged] == ["paused", "continues", "paused", "killed"]
+    assert [line.split(": ")[1] for line in rack.logged] == ["killed"]
 
 
 def test_each_guest_has_its_own_patience_and_others_are_left_alone(rack: Rack) -> None:
@@ -75,7 +75,9 @@ def test_each_guest_has_its_own_patience_and_others_are_left_alone(rack: Rack) -
         rack.n1.call(power.start, vmid=vmid)
     rack.cut(rack.n1)
     rack.wait(2)
-    assert [rack.n1.condition(vmid) for vmid in (100, 101, 102)] == ["killed", "frozen", "running"]
+    assert [rack.n1.condition(vmid) for vmid in (100, 101, 102)] == ["killed", "running", "running"]
+    rack.wait(10)
+    assert [rack.n1.condition(vmid) for vmid in (101, 102)] == ["killed", "running"]
 
 
 def test_the_time_for_which_an_answer_is_delayed_counts_as_silence(rack: Rack) -> None:
@@ -94,21 +96,21 @@ def test_the_time_for_which_an_answer_is_delayed_counts_as_silence(rack: Rack) -
 
 @pytest.mark.parametrize(("new_ring", "seconds"), [(True, 0.5), (False, 6)])
 def test_the_guard_notices_that_more_votes_are_configured(rack: Rack, new_ring: bool, seconds: float) -> None:
-    rack.start_protected()
+    rack.start_protected(patience=1)
     add_votes(rack, 3)
     if new_ring:
         rack.heal()
-    rack.wait(seconds)
-    assert rack.n1.condition() == "frozen"
+    rack.wait(seconds + 1)
+    assert rack.n1.condition() == "killed"
 
 
 def test_the_guard_notices_at_once_that_a_node_has_given_up_its_vote(rack: Rack) -> None:
     """The ring stays the same until that node powers off."""
-    rack.start_protected()
+    rack.start_protected(patience=1)
     daemon = rack.n1.daemon
     status, verdict = daemon.read_status(), daemon.read_quorum() | {"votes": {"total": 1}}
     daemon.read_status, daemon.read_quorum = lambda: status | {"nodes": status["nodes"][:1]}, lambda: verdict
-    rack.wait(0.5)
+    rack.wait(2)
     assert rack.n1.condition() == "running"
 
 
@@ -127,7 +129,7 @@ def test_a_guard_is_not_replaced_without_a_majority(rack: Rack, monkeypatch: pyt
 
 
 def test_the_guard_does_not_ask_for_the_whole_status_each_time(rack: Rack) -> None:
-    """A busy daemon might not answer in time, which would pause the guests."""
+    """A busy daemon might not answer in time, which would use up the guests' patience."""
     rack.start_protected()
     rack.n1.daemon.hooks["status"] = lambda: None
     rack.wait(1)
@@ -166,7 +168,7 @@ def test_systemd_gets_no_sign_of_life_while_a_killed_guest_has_not_ended(
     assert rounds == ["realtime lock ready alive", "", "", "alive"]
 
 
-@pytest.mark.parametrize(("state", "lines"), [("S", ["paused", "killed"]), ("T", [])], ids=["continues", "stops"])
+@pytest.mark.parametrize(("state", "lines"), [("S", ["killed"]), ("T", [])], ids=["continues", "stops"])
 def test_a_qemu_that_signals_itself_neither_escapes_nor_fills_the_log(rack: Rack, state: str, lines: list[str]) -> None:
     rack.start_protected(patience=2)
     qemu = rack.n1.qemus["100"]

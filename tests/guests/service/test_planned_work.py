@@ -66,7 +66,8 @@ def keep_busy(rack: Rack) -> None:
     rack.n1.spawn(work())
 
 
-def condition_when_cut_off(rack: Rack, seconds: float = 2) -> str:
+def condition_when_cut_off(rack: Rack, seconds: float = 10 + 2) -> str:
+    """By default, wait until an armed guard has killed a guest with the usual patience."""
     rack.cut(rack.n1)
     rack.wait(seconds)
     return rack.n1.condition()
@@ -80,7 +81,7 @@ def test_a_guest_runs_without_its_daemon_for_a_fixed_time(rack: Rack) -> None:
     for seconds in (RESTART - 2, 4, 10):
         rack.wait(seconds)
         seen.append(rack.n1.condition())
-    assert seen == ["running", "frozen", "killed"]
+    assert seen == ["running", "running", "killed"]
 
 
 def test_the_previous_version_reads_a_mark_as_a_longer_patience(rack: Rack) -> None:
@@ -103,7 +104,7 @@ def test_the_guard_relaxes_only_after_the_mark_was_acknowledged(rack: Rack, step
     rack.n1.daemon.hooks[step] = raising(error)
     with pytest.raises(type(error)):
         plan_restart(rack)
-    assert condition_when_cut_off(rack) == "frozen"
+    assert condition_when_cut_off(rack) == "killed"
 
 
 def test_a_mark_that_only_a_minority_has_relaxes_no_guard(rack: Rack) -> None:
@@ -112,8 +113,8 @@ def test_a_mark_that_only_a_minority_has_relaxes_no_guard(rack: Rack) -> None:
     rack.n1.daemon.hooks["commit"] = lambda: rack.cut(rack.n1)
     with pytest.raises(NoQuorum):
         plan_restart(rack)
-    rack.wait(2)
-    assert rack.n1.condition() == "frozen"
+    rack.wait(10 + 2)
+    assert rack.n1.condition() == "killed"
 
 
 def test_the_guard_is_armed_again_soon_after_the_new_daemon_has_a_majority(rack: Rack) -> None:
@@ -126,7 +127,7 @@ def test_the_guard_is_armed_again_soon_after_the_new_daemon_has_a_majority(rack:
     rack.wait(SETTLE - 1)
     assert rack.mark().relaxed
     rack.wait(2)
-    assert rack.mark() == Protection(10, 1) and condition_when_cut_off(rack) == "frozen"
+    assert rack.mark() == Protection(10, 1) and condition_when_cut_off(rack) == "killed"
 
 
 def test_a_takeover_waits_for_the_mark_and_names_a_way_out(rack: Rack) -> None:
@@ -168,7 +169,7 @@ def test_a_new_patience_removes_the_mark_only_with_an_armed_guard(rack: Rack) ->
     rack.start_protected()
     plan_restart(rack)
     rack.n1.call(protecting.protect, 20, False)
-    assert rack.mark() == Protection(20, 1) and condition_when_cut_off(rack) == "frozen"
+    assert rack.mark() == Protection(20, 1) and condition_when_cut_off(rack, 20 + 2) == "killed"
 
 
 def test_a_mark_that_was_removed_by_hand_arms_the_guard_until_it_is_back(rack: Rack) -> None:
@@ -178,7 +179,7 @@ def test_a_mark_that_was_removed_by_hand_arms_the_guard_until_it_is_back(rack: R
     rack.n1.daemon.hooks["commit"] = raising(NoQuorum(""))
     with pytest.raises(NoQuorum):
         rack.n1.run(relaxing.change_mark(rack.n1.host, 100))
-    assert condition_when_cut_off(rack) == "frozen"
+    assert condition_when_cut_off(rack) == "killed"
 
 
 def test_a_command_waits_for_the_write_of_a_mark(rack: Rack) -> None:
@@ -235,7 +236,7 @@ def test_no_restart_is_confirmed_if_the_guard_may_be_an_old_one(rack: Rack) -> N
         update_guard(rack.n1, restart=True)
 
 
-@pytest.mark.parametrize(("job", "condition"), [("restart", "running"), ("stop", "frozen")])
+@pytest.mark.parametrize(("job", "condition"), [("restart", "running"), ("stop", "killed")])
 def test_a_restart_by_systemd_is_planned_but_a_stop_is_not(rack: Rack, job: str, condition: str) -> None:
     rack.start_protected()
     supervise(rack.n1)
@@ -270,7 +271,7 @@ def test_a_shorter_window_replaces_a_longer_one(rack: Rack) -> None:
     supervise(rack.n1)
     open_window(rack, 600)
     open_window(rack, 5)
-    assert condition_when_cut_off(rack, 7) == "frozen"
+    assert condition_when_cut_off(rack, 5 + 10 + 2) == "killed"
 
 
 def test_a_guest_that_crashes_during_maintenance_is_restarted_afterwards(rack: Rack) -> None:

@@ -112,7 +112,7 @@ def test_a_guest_that_was_sent_completely_stays_paused_and_busy_without_a_majori
     assert qemu.condition == "running"
 
 
-def test_a_qemu_that_the_guard_has_paused_is_examined_once_it_continues(rack: Rack) -> None:
+def test_a_qemu_that_a_signal_has_stopped_is_examined_once_it_continues(rack: Rack) -> None:
     qemu = leave_qemu(rack, "prelaunch")
     qemu.send(signal.SIGSTOP)
     adopt(rack)

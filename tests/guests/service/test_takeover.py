@@ -67,7 +67,8 @@ def test_a_guest_can_be_taken_from_a_node_that_was_removed(rack: Rack) -> None:
     rack.add_guest()
     rack.set_mark(10, node=9)
     rack.move_file("n9")
-    assert not rack.n2.call(take, "n9", (rack.file().revision, ""))["fenced"]
+    found = rack.n2.call(take, "n9", (rack.file().revision, ""))
+    assert (found["fenced"], found["longest_run_s"]) == (False, 35)
     assert rack.owner() == "n2"
 
 

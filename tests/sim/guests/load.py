@@ -89,7 +89,7 @@ class Guests:
     # -- queries ---------------------------------------------------------------------------------------------
 
     def running_on(self, node: NodeId) -> list[int]:
-        """Return the guests that run on a node, including those that its guard has paused."""
+        """Return the guests that run on a node."""
         qemus = self.machines[node].qemus if self.vmids else {}
         return [vmid for vmid, qemu in sorted(qemus.items()) if qemu.run is not None]
 
@@ -97,7 +97,7 @@ class Guests:
         return next((node for node in self.machines if vmid in self.running_on(node)), None)
 
     def count(self) -> Counter[str]:
-        """Return how often guests were paused, killed, taken and so on (tests/sim/effects.py)."""
+        """Return how often guests were spared, killed, taken and so on (tests/sim/effects.py)."""
         return sum((self.machines[node].did + self.services[node].did for node in self.machines), self._did)
 
     # -- commands --------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, cast
 
 from guests.core.majority import majority_ring
 from guests.core.planned_work import PlannedWork
-from guests.core.timing import Action, Isolation
+from guests.core.timing import Isolation
 from tests.sim.clock import Clock
 from tests.sim.history import GuestRun, History
 
@@ -34,7 +34,6 @@ class Qemu:
     patience: int
     relaxed_until: float = 0.0
     run: GuestRun | None = None
-    paused: bool = False
     killed: bool = False
 
 
@@ -44,7 +43,7 @@ class Machine:
     planned:  what the service has stored in /run.
     started:  the guests that have run since the boot. The others start even during maintenance.
     is_slow:  a killed guest exits as late as the fence allows. If None, that is left to chance.
-    did:      counts what has happened: paused, spared (by a relaxed guard), killed, fenced.
+    did:      counts what has happened: spared (without a majority), killed, fenced.
     """
 
     def __init__(
@@ -129,15 +128,10 @@ class Machine:
             self._isolation = Isolation(now)
         self._isolation.on_answer(now, now, has_majority := self.majority_ring() is not None)
         for vmid, qemu in sorted(self.qemus.items()):
-            action = self._isolation.judge(qemu.patience, qemu.relaxed_until)
-            if action is Action.KILL and not qemu.killed:
+            if self._isolation.must_kill(qemu.patience, qemu.relaxed_until) and not qemu.killed:
                 qemu.killed = True
                 self.did["killed"] += 1
                 is_slow = self._random.random() < 0.5 if self.is_slow is None else self.is_slow
                 self._clock.after(is_slow * (self._alive + FENCED - now) / SPEED, self.end, vmid, qemu)
-            if action is Action.PAUSE and not qemu.paused:
-                self.did["paused"] += 1
-                self._log(f"guest {vmid} is paused on node {self.host.me}")
-            self.did["spared"] += action is Action.RUN and not has_majority
-            qemu.paused = action is not Action.RUN
+            self.did["spared"] += not (qemu.killed or has_majority)
         self._alive = now

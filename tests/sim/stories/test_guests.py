@@ -71,6 +71,19 @@ def test_a_guest_is_restarted_after_its_node_has_killed_it(story: Story) -> None
     assert taken_after(s, USUAL + DETECTION) > USUAL
 
 
+def test_a_guest_runs_through_an_outage_within_its_patience(story: Story) -> None:
+    s = begin(story, guests=4)  # guest 103 on node 1 has a patience of 30 s
+    s.guests.stop(100)
+    s.until(lambda: not s.guests.where(100), "the stop of the guest with the usual patience")
+    s.split([1], [2, 3])
+    wait(s, 18)
+    s.heal()
+    s.settled([1, 2, 3])
+    wait(s, USUAL)
+    happened = s.guests.count()
+    assert happened["spared"] and not happened["killed"] and s.guests.where(103) == 1
+
+
 def test_a_node_that_returns_for_a_moment_gets_the_whole_wait_again(story: Story) -> None:
     s = begin(story, guests=4)  # guest 103 on node 1 has a patience of 30 s
     s.guests.stop(100)
@@ -194,7 +207,7 @@ def test_an_extension_of_maintenance_is_waited_for(story: Story) -> None:
     maintain(s, 60)
     s.split([1], [2, 3])
     wait(s, 50)
-    assert s.guests.count()["paused"] == 0
+    assert s.guests.count()["killed"] == 0
     assert taken_after(s, 10 + USUAL + DETECTION) > USUAL
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import io
+import json
 import sys
 from typing import Any
 
 import pytest
 
 from clusterd.cli.cluster import recover
+from clusterd.client import Client
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
 
@@ -51,6 +53,16 @@ def test_dry_run_prints_plan_and_changes_nothing(lost: Ctl, node: ServedNode) ->
     assert max(map(len, shown.out.splitlines())) < 80
     assert lost("recover", "--dry-run", "--json").json["missing"][1]["id"] == 3
     assert recovered(node) == []
+
+
+def test_the_plan_says_how_long_missing_nodes_may_run_their_guests(lost: Ctl, monkeypatch: pytest.MonkeyPatch) -> None:
+    guests = {"100": {"node": "n2"}, "101": {"node": "n2"}, "102": {"node": "n1"}}
+    monkeypatch.setattr(Client, "special", lambda *_: {"text": json.dumps({"ids": guests})})
+    assert lost("fs", "mkdir", "-p", "ha/guests").status == 0
+    assert lost("fs", "put", "ha/guests/100", stdin=b"patience: 20\nnode: 2\n").status == 0
+    words = " ".join(lost("recover", "--dry-run").out.split())
+    assert "If n2 is only cut off, it may still run the protected guest 100 for up to 45 s without a majority" in words
+    assert "and guest 101 without any time limit." in words and "If n3" not in words
 
 
 def test_script_confirms_with_revision(lost: Ctl, node: ServedNode) -> None:
