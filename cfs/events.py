@@ -135,6 +135,22 @@ Event = Multicast | Claim | Outcome | TreeChanged | TreeReplaced | ReadReady | R
 
 
 @dataclass(frozen=True, slots=True)
+class DiskState:
+    """The recent answers of a node's disk. Times are seconds.
+
+    has_error:   True while it reports errors, or is full.
+    silence:     for how long it has answered nothing; 0.0 unless it counts as hung.
+    answered_at: the time of its last successful answer.
+    latencies:   the durations of two writes that followed each other, the latest last.
+    """
+
+    has_error: bool
+    silence: float
+    answered_at: float
+    latencies: tuple[float, float]
+
+
+@dataclass(frozen=True, slots=True)
 class StoreStatus:
     """The status of the store, as shown in `status.store`.
 

@@ -36,6 +36,7 @@ from cfs.events import (
 )
 from cfs.limits import DEVICE_LEVEL
 from cfs.log.disk_requests import StoreImage
+from cfs.log.durability import SLOW
 from cfs.log.log import NO_MARK, Mark
 from cfs.replication import messages as wire
 from cfs.replication.availability import LEAVING
@@ -389,6 +390,12 @@ class Replica(ReplicaView):
             self._logger.error(f"store: cannot write to the disk: {error}")
         elif receipt == 0 and error is None:
             self._logger.info("store: the disk is writable again")
+        if error is None:
+            was_slow = durability.latencies[1] >= SLOW
+            durability.measure(receipt, self._now)
+            if not was_slow and durability.latencies[1] >= SLOW:
+                self.steady = False
+                self._events.append(StatusChanged())
         durability.on_persisted(receipt, error)
         if was_repairing and not durability.repairing:
             if error is None:
@@ -409,7 +416,7 @@ class Replica(ReplicaView):
                 self._session.on_store_replaced(replaced)
 
     def probe_disk(self, now: float) -> None:
-        """Test the disk with a small write. A StatusChanged event follows if it fails or hangs."""
+        """Test the disk with a small write. A StatusChanged event follows if it fails, hangs or has become slow."""
         self._on_input(now)
         self._store.durability.probe(now)
         self._update()

@@ -98,7 +98,10 @@ MEANINGS = {
         "interval": "between regular runs",
     },
     "logging": {"debug": "also logs details for developers"},
-    "store": {"durability": "`memory`: writes wait for no disk, and a power failure can lose them"},
+    "store": {
+        "durability": "`memory`: writes wait for no disk, and a power failure can lose them",
+        "hang_timeout": "seconds until a node whose disk hangs [gives way](../failures/disk-full.md); 0: never",
+    },
     "web": {"terminal": "administrators can open terminals in the browser"},
     "uidgid": {
         "uid": "a user who may use corosync's programs",

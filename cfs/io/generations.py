@@ -23,6 +23,7 @@ import json
 import os
 import shutil
 import zlib
+from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
@@ -112,12 +113,18 @@ def write_marker(root: Path, marker: Marker) -> None:
 
 
 def build(
-    root: Path, number: int, request: ReplaceStore, old: DiscardedItem | None, replaced: int | None
+    root: Path,
+    number: int,
+    request: ReplaceStore,
+    old: DiscardedItem | None,
+    replaced: int | None,
+    on_step: Callable[[], None] = lambda: None,
 ) -> Generation:
     """Build a new generation. It is complete and on disk when this returns, but not yet in use.
 
     old:      the description under which to quarantine the replaced generation; None to delete that generation instead.
     replaced: the number of the replaced generation, or None.
+    on_step:  called whenever the disk has completed a part of the work.
     """
     path = root / f"{_NEW_PREFIX}{number:08d}"
     for stray in (path, generation_path(root, number)):
@@ -126,17 +133,22 @@ def build(
     path.mkdir(mode=0o700)
     try:
         Database.create(path / "tree.db", request.image, request.position, request.lineage).close()
+        on_step()
         log = LogFile.create(path / "log", request.position)
+        on_step()
         try:
             log.append(request.records, max(request.commit_index, request.position.index))
         finally:
             log.close()
+        on_step()
         if request.position == START:
             lineage = request.lineage.encode()
             files.write_new(path / "origin", zlib.crc32(lineage).to_bytes(4, "big") + lineage)
         write_replaces(path, replaced, old)
         files.sync_path(path)
+        on_step()
         files.replace(path, generation_path(root, number))
+        on_step()
     except Exception:
         shutil.rmtree(path, ignore_errors=True)  # frees space on a full disk
         raise

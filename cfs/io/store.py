@@ -32,6 +32,7 @@ from cfs.io.discarded import DiscardedItem, describe_damaged, list_discarded, qu
 from cfs.io.generations import Generation, Marker
 from cfs.io.opening import open_store
 from cfs.log.disk_requests import (
+    PROGRESS,
     AppendLog,
     Checkpoint,
     DiskRequest,
@@ -343,8 +344,15 @@ class Store:
         replaced = old.number if old else (existing[-1] if existing else None)
         number = max([0, *existing, self._marker.generation if self._marker else 0]) + 1
         described = self._describe_old(request, replaced)
+
+        def on_step() -> None:
+            if request.repair:
+                self._answers.append((PROGRESS, None))
+                self._deliver_answers()
+
         with lower_priority():
-            new = generations.build(self.root, number, request, described, replaced)
+            new = generations.build(self.root, number, request, described, replaced, on_step)
+        on_step()
         try:
             generations.activate(self.root, number)
         except BaseException:
@@ -356,7 +364,9 @@ class Store:
         self._damage = ""
         self._pending_delta, self._commit_mark, self._commit_mark_due = None, 0, None
         # The new store is in use now. From here on, an error is a disk failure and does not fail this request.
+        on_step()
         self._try_marker(newest=True)
+        on_step()
         try:
             generations.retire_old(self.root, number)  # if this fails, the next start completes it
         except OSError as problem:

@@ -9,6 +9,7 @@ A Checkpoint may be answered after appends that were requested later.
 While a disk is failing (full, read-only, I/O error), every request fails. Answers with receipt 0 belong to no request
 and report the disk's state. Such an answer carries an error message when the disk fails, and None when it recovers.
 After a failure, the log on disk ends with the last successful request, and the replica resumes appending from there.
+During a repair, an answer with the receipt PROGRESS reports each completed step.
 
 A working disk can also reject a single request. Examples are records that do not follow the log's end, a truncation
 that would drop committed records, and a request before any store exists. One second later, an answer with receipt 0
@@ -118,6 +119,7 @@ class ProbeDisk:
     receipt: int
 
 
+PROGRESS = -1
 CHECKPOINT_BYTES = 16 << 20
 CHECKPOINT_RECORDS = 20_000
 

@@ -16,14 +16,25 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass, replace
+from math import inf
 from types import UnionType
 
-from cfs.log.disk_requests import AppendLog, Checkpoint, DiskRequest, MarkCommit, ProbeDisk, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import (
+    PROGRESS,
+    AppendLog,
+    Checkpoint,
+    DiskRequest,
+    MarkCommit,
+    ProbeDisk,
+    ReplaceStore,
+    TruncateTail,
+)
 from cfs.log.log import ReplicatedLog
 from cfs.log.records import Lineage, LogPosition, RecordKind
 from cfs.tree.entries import StateDelta
 
 STALL_TIMEOUT = 2.0  # seconds without an answer after which the disk counts as hung
+SLOW = 1.0  # seconds for a write from which a disk counts as slow
 REPLACE_STALLS = 2  # a replacement of the whole store may take this many times as long
 MAX_BATCH = 4 << 20  # a new append begins after this many bytes of record bodies
 MAX_OUTSTANDING = 16 << 20  # no more appends are requested while this many bytes of record bodies are unanswered
@@ -46,10 +57,13 @@ class _PendingRequest:
 class DurabilityTracker:
     """Tracks one node's disk requests, and the part of the log that they have made durable.
 
-    on_disk:  the last log index that is on disk.
-    failure:  the error message while the disk is failing; otherwise empty.
-    rewrites: the number of checkpoints, store replacements and repairs requested so far. Unlike appends, these requests
-              rewrite files.
+    on_disk:     the last log index that is on disk.
+    failure:     the error message while the disk is failing; otherwise empty.
+    rewrites:    the number of checkpoints, store replacements and repairs requested so far. Unlike appends, these
+                 requests rewrite files.
+    answered_at: when the disk last completed a request, or a step of a repair.
+    latencies:   the seconds that two appends or probes took, the latest last. The second began after the first had
+                 ended, so a single stall affects only one of them.
     """
 
     def __init__(self, on_disk: int, committed: int, durable: bool) -> None:
@@ -59,6 +73,9 @@ class DurabilityTracker:
         self.replacing = False
         self.repairing = False
         self.rewrites = 0
+        self.answered_at = -inf
+        self.latencies = 0.0, 0.0
+        self._measured_at = self._repair_step_at = -inf
         self._committed = committed
         self._marked = committed
         self._durable = durable
@@ -184,6 +201,17 @@ class DurabilityTracker:
 
     # --- answers -------------------------------------------------------------------------------------------------
 
+    def measure(self, receipt: int, now: float) -> None:
+        """Record the time of a successful answer. Call this before `on_persisted`."""
+        one = self._pending.get(receipt)
+        if receipt == PROGRESS:
+            self.answered_at = self._repair_step_at = now
+        elif one is not None:
+            self.answered_at = now
+            if isinstance(one.request, AppendLog | ProbeDisk) and one.since >= self._measured_at:
+                self.latencies = self.latencies[1], now - max(one.since, self._repair_step_at)
+                self._measured_at = now
+
     def on_persisted(self, receipt: int, error: str | None) -> DiskRequest | None:
         """Handle an answer from the disk. Return the request if it succeeded, else None.
 
@@ -240,6 +268,12 @@ class DurabilityTracker:
         """Return True if the disk has failed or is not answering."""
         return bool(self.failure) or self.is_stalled(now)
 
+    def silence(self, now: float) -> float:
+        """Return for how many seconds a hung disk has answered nothing at all; 0.0 unless it is hung."""
+        if not self.is_stalled(now):
+            return 0.0
+        return now - max(self.answered_at, next(iter(self._pending.values())).since)
+
     def pending_since(self, kind: type | UnionType) -> float | None:
         """Return the time of the oldest pending request of this kind, or None if there is none."""
         return next((one.since for one in self._pending.values() if isinstance(one.request, kind)), None)
@@ -247,11 +281,11 @@ class DurabilityTracker:
     def stall_deadline(self) -> float | None:
         """Return the time by which the disk must answer before it is considered hung; None if nothing is pending.
 
-        Checkpoints have no deadline, because no write waits for them.
+        Checkpoints have no deadline, because no write waits for them. Each step of a repair renews the deadline.
         """
         for one in self._pending.values():
             if isinstance(one.request, ReplaceStore) and not one.request.repair:
                 return one.since + REPLACE_STALLS * STALL_TIMEOUT
             if not isinstance(one.request, Checkpoint):
-                return one.since + STALL_TIMEOUT
+                return max(one.since, self._repair_step_at) + STALL_TIMEOUT
         return None

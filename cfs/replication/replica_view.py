@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cfs.events import REOPEN_LIMIT, StoreSettings, StoreStatus
+from cfs.events import REOPEN_LIMIT, DiskState, StoreSettings, StoreStatus
 from cfs.limits import DEVICE_LEVEL
 from cfs.log.log import Mark, ReplicatedLog
 from cfs.log.records import VoterSet
@@ -136,6 +136,13 @@ class ReplicaView(Service):
     def disk_trouble(self) -> str:
         """Return the reason this node cannot write to its disk, in one sentence; empty if it can."""
         return self._availability().disk_trouble()
+
+    def disk_state(self, now: float) -> DiskState:
+        """Return how this node's disk has answered lately."""
+        durability = self._store.durability
+        return DiskState(
+            bool(durability.failure), durability.silence(now), durability.answered_at, durability.latencies
+        )
 
     def status(self) -> StoreStatus:
         """Return the current status. This is cheap enough to call often."""

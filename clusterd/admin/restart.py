@@ -84,7 +84,7 @@ def _check_dlm(client: Client) -> None:
 def _check_disk(client: Client, paths: NodePaths) -> None:
     """Raise Conflict if the daemon's disk is not writable, because the daemon could not start again after stopping."""
     text = "this node cannot write to its disk, so it could not join again"
-    hint = "free some space, or repair that disk; to restart anyway, run `clusterctl stop` and `clusterctl start`"
+    hint = "see `clusterctl status` for the cure; to restart anyway, run `clusterctl stop` and `clusterctl start`"
     if client.status()["store"]["state"] == "disk_error":
         raise Conflict(f"{text}; nothing was changed", hint)
     try:

@@ -23,6 +23,7 @@ from clusterd.config.parser import ConfigError, Key, Problem, Problems, Section,
 from clusterd.config.quorum import quorum_options
 from clusterd.config.sections import (
     CONFIRM,
+    HANG_TIMEOUT,
     LEAST_CONFIRM,
     Device,
     DeviceHeuristics,
@@ -71,6 +72,8 @@ class ClusterConfig:
     confirm:    seconds within which all members must confirm this configuration; 0 disables confirmations.
     unknown:    the parts of the text that were not recognized, such as `key NAME` or `section NAME`.
     sleeping:   the nodes that sleep, are falling asleep, or do not have their votes back yet.
+
+    hang_timeout: seconds for which the disk must answer nothing before this node gives way; 0 for never.
     """
 
     text: bytes
@@ -93,6 +96,7 @@ class ClusterConfig:
     ip_version: str = "ipv6-4"
     standalone: bool = False
     confirm: int = CONFIRM
+    hang_timeout: int = HANG_TIMEOUT
     device: DeviceOptions | None = None
     unknown: tuple[str, ...] = ()
     sleeping: dict[NodeId, SleepMark] = field(default_factory=dict, hash=False)
@@ -252,6 +256,7 @@ class _Loader:
             cluster_name=totem.cluster_name,
             config_version=totem.config_version,
             durability=store.durability,
+            hang_timeout=store.hang_timeout,
             debug=logging.debug in ("on", "yes", "trace"),
             keyfile=totem.keyfile,
             gids=tuple(a.gid for a in access if a and a.gid),

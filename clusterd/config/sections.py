@@ -40,6 +40,9 @@ CONFIRM = 60
 """Default of `totem.confirm`: seconds within which all nodes must confirm a new configuration."""
 LEAST_CONFIRM = 5
 _Confirm = Annotated[int, integer(0, 3600)]
+HANG_TIMEOUT = 30
+"""Default of `store.hang_timeout`: seconds for which a disk must answer nothing before its node gives way."""
+_HangTimeout = Annotated[int, integer(0, 3600)]
 _LinkMode = Annotated[
     str,
     one_of('Invalid link_mode "VALUE"; it must be active, passive or rr', "passive", "active", "rr"),
@@ -260,6 +263,7 @@ class Store(SectionModel):
     """The `store` section, which corosync does not have."""
 
     durability: _Durability = "disk"
+    hang_timeout: _HangTimeout = HANG_TIMEOUT
 
 
 class Web(SectionModel):

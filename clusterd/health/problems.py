@@ -26,6 +26,7 @@ from clusterd.text import is_missing, join_names
 from transport.link.reasons import PathCode
 
 if TYPE_CHECKING:
+    from cfs.events import DiskState
     from clusterd.config.timing import Shortfall
     from transport.link.status import PathRow
 
@@ -249,13 +250,11 @@ def unreadable_problem(status: Status, reason: str) -> Problem | None:
 
     reason: why it refuses reads; "" if it does not.
     """
-    if not reason or status["store"]["state"] != "syncing" or not any(map(is_missing, status["nodes"])):
-        return None
-    if status["quorum"]["quorate"] or status["cluster"].get("removed"):
+    if not reason or status["store"]["state"] != "syncing" or status["quorum"]["quorate"]:
         return None  # other problems have the reason
     way_out = regain_quorum(status)
     text = f"the files cannot be read on {status['node']['name']}: {reason}"
-    return error("quorum", status["node"]["id"], text, way_out[0].upper() + way_out[1:], code="store_unreadable")
+    return error("store", status["node"]["id"], text, way_out[0].upper() + way_out[1:], code="store_unreadable")
 
 
 def gives_way(status: Status) -> bool:
@@ -274,7 +273,24 @@ def _give_way_problem(node: Node) -> Problem:
 
 def disk_hint(name: str) -> str:
     """Return the fix for a node whose disk is full, failing or hanging."""
-    return f"on {name}: Free some space for clusterd's state, or repair that disk; clusterd then continues by itself"
+    return f"on {name}: Free some space if the disk is full, otherwise repair it; clusterd then continues by itself"
+
+
+def slow_disk_problem(node: int, name: str, disk: DiskState, slow: float) -> Problem | None:
+    """Return a problem if a disk hangs, or if two writes in a row were slow. None if it reports errors instead.
+
+    slow: the seconds from which a write is slow.
+    """
+    fix = f"on {name}: Reduce the load on the disk with clusterd's state, such as a backup's, or move it to another one"
+    if disk.has_error:
+        return None
+    if disk.silence:
+        text = f"the disk of {name} has not answered for {disk.silence:.0f} s"
+        return error("quorum", node, text, f"{fix}. If it is idle, check the kernel log", code="disk_slow")
+    if min(disk.latencies) >= slow:
+        text = f"the disk of {name} is slow: a write takes {disk.latencies[1]:.1f} s, which also delays a failover"
+        return warning("quorum", node, text, fix, code="disk_slow")
+    return None
 
 
 def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str]:

@@ -8,6 +8,9 @@ Giving way requires no disk write. For the rules, see docs/internals/store-proto
 A node that gives way loses its locks and protected guests. So it gives way only if the other nodes could then write. It
 rejoins before its disk has recovered if they still cannot write, or if the disk would no longer block them. To detect
 these cases, it exchanges `Notice` messages with them outside the ring.
+
+A disk that hangs is usually only busy. So its node waits much longer than after an error (`store.hang_timeout`), and
+for proof that the other disks work (disk_answers.py).
 """
 
 from __future__ import annotations
@@ -17,7 +20,10 @@ from dataclasses import dataclass
 from enum import IntEnum
 from math import inf
 
+from cfs.events import DiskState
+from cfs.log.durability import SLOW, STALL_TIMEOUT
 from clusterd.node.device import NodeDevice
+from clusterd.node.disk_answers import DiskAnswers
 from clusterd.node.standby import Standby
 from clusterd.reconfig.context import NodeContext
 from transport.events import PeerMessage
@@ -25,8 +31,10 @@ from transport.ids import NodeId
 
 PROBE_INTERVAL = 30.0
 """Seconds between probes of the disk. Without them, an idle node would learn of a failure only when it is needed."""
+QUICK_PROBE_INTERVAL = 3.0
+"""The same while the disk is slow, or another member's is unavailable."""
 GRACE = 3.0
-"""Seconds for which a disk must have failed or hung before its node gives way."""
+"""Seconds for which a disk must have failed before its node gives way."""
 STEADY = 1.0
 """Seconds for which a disk must work before its failure counts as over."""
 HOLD_FIRST, HOLD_MAX, FORGET = 10.0, 60.0, 300.0
@@ -36,7 +44,7 @@ RETURN_TIMEOUT = 5.0
 RETRY_FIRST, RETRY_MAX = 10.0, 600.0
 """Seconds until the node gives way again after that has not helped. It doubles each time."""
 KEY = "clusterd/gives-way"
-"""The status value that a member has while its disk has failed, and it would give way if the others needed that."""
+"""The status value that a member has while its disk reports errors, and it would give way if the others needed that."""
 FIRST_BYTE = b"\x62"
 _HEAD = FIRST_BYTE + b"\x01"  # with the version
 _CHECK_INTERVAL, _NOTICE_INTERVAL, _NOTICE_VALID = 0.25, 1.0, 3.0
@@ -88,6 +96,7 @@ class GiveWay:
         self._device = device
         self._standby = standby
         self._would_help = would_help
+        self._answers = DiskAnswers(context)
         self._absence: _Absence | None = None
         self._failed = self._is_stopped = False
         self._changed_at = -inf  # when `_failed` changed
@@ -125,6 +134,9 @@ class GiveWay:
 
     def on_store_status(self, now: float) -> None:
         failed = bool(self._replica.disk_trouble())
+        self._probe_at = min(self._probe_at, now + self._probe_interval(now))
+        if self._answers.is_wanted:
+            self._check_at = min(self._check_at, now)
         if failed == self._failed:
             return
         if failed and now >= self._changed_at + STEADY:
@@ -155,24 +167,41 @@ class GiveWay:
 
     def handle_timeout(self, now: float) -> None:
         if now >= self._probe_at:
-            self._probe_at = now + (PROBE_INTERVAL if self._absence is None else STEADY / 2)
-            if len(self._context.active_config.config.votes) > 1:  # nobody relies on the disk of a single node
+            self._probe_at = now + self._probe_interval(now)
+            # Nobody relies on the disk of a single node, but `status` must learn when it is no longer slow.
+            if len(self._context.active_config.config.votes) > 1 or self._is_slow(now):
                 self._replica.probe_disk(now)
         if now < self._check_at:
             return
         in_trouble = self._failed or now < self._changed_at + STEADY
         self._endpoint.srp.set_impaired(in_trouble, now)
-        self._context.node_status.update_value(KEY, b"\x01" if self._failed and now >= self._retry_at else b"", now)
+        disk = self._replica.disk_state(now)
+        self._context.node_status.update_value(KEY, b"\x01" if disk.has_error and now >= self._retry_at else b"", now)
+        self._answers.update(disk.answered_at, now)
         self._endpoint.request_poll()
         if self._absence is None:
-            is_due = self._failed and now >= max(self._trouble_since + GRACE, self._retry_at)
+            is_due = self._has_failed(disk, now) and now >= max(self._trouble_since + GRACE, self._retry_at)
             if is_due and self._replica.holds_up_writes and self._would_help():
                 self._leave(now)
-        elif (returns_at := self.returns_at) is not None and now >= returns_at:
+        elif (returns_at := self.returns_at) is not None and now >= returns_at and disk.latencies[1] < STALL_TIMEOUT:
             self._return("its disk works again", now)
         if (self._failed or self._absence is not None) and now >= self._notice_at:
             self._notify_outsiders(now)
-        self._check_at = now + _CHECK_INTERVAL if in_trouble or self._absence is not None else inf
+        is_watching = in_trouble or self._absence is not None or self._answers.is_wanted
+        self._check_at = now + _CHECK_INTERVAL if is_watching else inf
+
+    def _is_slow(self, now: float) -> bool:
+        return self._replica.disk_state(now).latencies[1] >= SLOW
+
+    def _probe_interval(self, now: float) -> float:
+        if self._absence is not None:
+            return STEADY / 2
+        return QUICK_PROBE_INTERVAL if self._answers.is_wanted or self._is_slow(now) else PROBE_INTERVAL
+
+    def _has_failed(self, disk: DiskState, now: float) -> bool:
+        """Return True if the disk reports errors, or has hung for too long while the other disks work."""
+        timeout = self._context.active_config.config.hang_timeout
+        return disk.has_error or (0 < timeout <= disk.silence and self._answers.do_others_answer(now))
 
     # -- leaving and returning -------------------------------------------------------------------------------
 

@@ -51,9 +51,7 @@ async def check_other_guests(cluster: AsyncClient, status: Status) -> None:
     protections = await tree.read_protections(cluster)
     exposed = [vmid for vmid, one in protections.items() if one.node in others and not (in_maintenance and one.relaxed)]
     if exposed:
-        text = (
-            f"a restart now would cost the quorum, and risk the protected {label_list('guest', sorted(exposed))}"
-        )
+        text = f"a restart now would cost the quorum, and risk the protected {label_list('guest', sorted(exposed))}"
         raise Conflict(f"{text}; nothing was restarted", f"{waking}, or `clusterctl maintenance on --for 10m`")
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from random import Random
 
+from clusterd.config.sections import HANG_TIMEOUT
 from clusterd.node.tolerance import ARBITER, Tolerance
 from tests.sim.checkers import predictions
 from tests.sim.checkers.predictions import Experiment
@@ -22,7 +23,7 @@ from transport.ids import NodeId
 NEVER = 1e9  # seconds: the end of a lasting fault
 FIRST = 300  # number of the first lasting fault
 SETTLED = 4.0  # seconds until the cluster is stable, unless a probe must find the fault
-PROBED = 38.0  # seconds until every disk has been probed, and a hanging one has been given up
+PROBED = 38.0  # seconds until every disk has been probed, and a failed one has been given up
 STEP = 0.25  # seconds between two attempts to write
 
 NODE_FAULTS = {"kill": 4, "disk-full": 2, "disk-broken": 1, "disk-hung": 2, "blank": 1, "partition": 2, "partial": 1}
@@ -40,6 +41,7 @@ def run(cluster: Cluster) -> int:
     cluster.faults.schedule(faults)
     lowering = plan.settings.quorum.last_man_standing_window if plan.settings.quorum.last_man_standing else 0.0
     stable = PROBED if any(fault.kind in _SLOW for fault in faults) else SETTLED + lowering
+    stable += HANG_TIMEOUT * any(fault.kind == "disk-hung" for fault in faults)
     clock.run(clock.now + 1.0 + stable * plan.settings.slowness)
     predicted = predict(cluster, _choose_ring(cluster, random))
     if predicted:
@@ -80,7 +82,7 @@ def fail(
         else:
             cluster.hosts[node].kill(power=True)
     survivors = [cluster.hosts[node] for node in predicted if node not in failed]
-    end = started + predictions.WITHIN * cluster.plan.settings.slowness
+    end = started + predictions.WITHIN * cluster.plan.settings.slowness + (HANG_TIMEOUT if disk == "disk-hung" else 0.0)
     # The old ring and the arbiter's last vote last for a while, which must not be taken for success.
     clock.run(started + (predictions.WITHIN / 2 if ARBITER in failed else 2 * cluster.plan.settings.token))
     calls: list[Call] = []
@@ -93,7 +95,8 @@ def fail(
     went_on = any(call.outcome == ACKED for call in calls)
     # The prediction does not wait for a window of last_man_standing, which by default is longer than the promise.
     lowers = cluster.plan.settings.quorum.last_man_standing and any(each.concerns for each in predicted.values())
-    helped = lowers or not members <= predicted.keys()
+    hangs = any(host.storage.store.hung for host in survivors)  # nor does it wait for such a node to give way
+    helped = lowers or hangs or not members <= predicted.keys()
     return Experiment(started, predicted, failed, went_on, helped, lost, unplaced)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 
+from cfs.log.durability import SLOW
 from cfs.node_status.service import STORE_STATE_KEY
 from cfs.tree.leases import lease_path
 from clusterd.control.responses.status import Problem, Status
@@ -115,10 +116,11 @@ class ClusterProblems:
             found = [slow, *(one for one in found if one["code"] != "no_quorum")]
         if self._node.replica.missing_writes() and not self._node.replica.failed_disks:
             found = [{**one, "fix": self._repair_hint()} if one["code"] == "store_read_only" else one for one in found]
-        found += filter(None, [problems.unreadable_problem(status, self._node.replica.read_refusal())])
         shared = [*self._store_problems(status["quorum"]["members"]), *self._shared]
         if status["cluster"].get("removed"):  # the arbiter is no longer this node's concern
             shared = [one for one in shared if one["check"] != device_summary.CHECK]
+        busy = {one["node"] for one in shared if one["code"] == "disk_slow"}
+        shared = [one for one in shared if one["code"] != "disk_error" or one["node"] not in busy]
         if problems.gives_way(status):  # that problem includes the failed disk
             shared = [one for one in shared if one["code"] != "disk_error"]
         if missing := device_summary.witness_problem(status, self._repair_hint()):
@@ -137,6 +139,8 @@ class ClusterProblems:
             found = [one for one in found if one["node"] not in unknown]  # they may well be online
             me, name = status["node"]["id"], status["node"]["name"]
             found += [problems.disabled_link_problem(me, name, link, why) for link, why in sorted(disabled.items())]
+        if any(one["code"] == "node_offline" for one in found):
+            found += filter(None, [problems.unreadable_problem(status, self._node.replica.read_refusal())])
         found = problems.postpone_fixes([*found, *shared], status)
         return self._onsets.date(problems.sort_problems(found), status["time"])
 
@@ -225,6 +229,7 @@ class ClusterProblems:
         if (damage := self._node.replica.damage_on_disk) and not self._node.replica.repairing:
             found.append(problems.unrepaired_problem(self._node.me, name_of(self._node.me), damage))
         sleeper, now = self._node.sleep, self._now()
+        found += filter(None, [problems.slow_disk_problem(self._node.me, me, self._node.replica.disk_state(now), SLOW)])
         if sleeper.obstacle and now >= sleeper.waiting_since + sleep.REPORT_DELAY and self._node.quorate(now):
             found.append(sleep.unfinished_problem(self._node.me, me, sleeper.obstacle, sleeper.is_falling_asleep))
         elif self._is_sleep_abandoned():

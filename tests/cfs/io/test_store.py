@@ -19,6 +19,7 @@ from cfs.io.logfile import read_log
 from cfs.io.store import Store
 from cfs.limits import LEVEL
 from cfs.log.disk_requests import (
+    PROGRESS,
     AppendLog,
     Checkpoint,
     MarkCommit,
@@ -504,6 +505,13 @@ async def test_answers_arrive_in_the_event_loop(tmp_path: Path) -> None:
     store.submit(adopt())
     assert [error for _, error in await asyncio.wait_for(arrived, 10)] == [None]
     await asyncio.to_thread(store.close)
+
+
+def test_a_repair_reports_its_steps(real: RealDisk) -> None:
+    real.open()
+    assert real.execute(adopt()) == [None] and (PROGRESS, None) not in real.answers
+    assert real.execute(adopt(repair=True, quarantine=True)) == [None]
+    assert real.answers.count((PROGRESS, None)) >= 5
 
 
 def test_files_are_private(real: RealDisk) -> None:

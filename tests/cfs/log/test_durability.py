@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cfs.log.disk_requests import AppendLog, DiskRequest, MarkCommit, ReplaceStore, TruncateTail
+from cfs.log.disk_requests import PROGRESS, AppendLog, DiskRequest, MarkCommit, ReplaceStore, TruncateTail
 from cfs.log.durability import STALL_TIMEOUT, DurabilityTracker
 from cfs.log.log import ReplicatedLog
 from cfs.log.records import START, Lineage, LogRecord, RecordKind
@@ -127,6 +127,27 @@ def test_unanswered_append_is_a_stall():
     assert journal.is_stalled(3.0)
     answer(journal, *asked)
     assert not journal.is_stalled(9.0)
+
+
+def test_a_repair_that_makes_progress_is_no_hang():
+    journal = DurabilityTracker(0, 0, True)
+    journal.repair_store(ReplaceStore(0, StateImage(), START, Lineage(), repair=True), 0.0)
+    for now in range(1, 60):
+        assert not journal.is_stalled(now)
+        journal.measure(PROGRESS, now)
+    assert (journal.silence(60.0), journal.silence(99.0)) == (0.0, 40.0)
+
+
+def test_one_stall_is_one_slow_write():
+    """The appends that have waited together count once."""
+    journal, log, asked = DurabilityTracker(0, 0, True), ReplicatedLog(), []
+    for now in (1.0, 1.5):
+        add(log)
+        asked += requests(journal, log, now)
+    for request in asked:
+        journal.measure(request.receipt, 7.0)
+        answer(journal, request)
+    assert journal.latencies == (0.0, 6.0)
 
 
 def test_memory_durability_syncs_epochs_only():

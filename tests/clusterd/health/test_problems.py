@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from cfs.events import DiskState
 from clusterd.control.responses.status import Problem
 from clusterd.health import problems
 from clusterd.health.problems import FailedLink, NodeReport
@@ -297,3 +298,18 @@ def test_all_nodes_show_a_failed_link():
     memory.cut_links = set()
     seconds(4)
     assert views[3].status()["problems"] == []
+
+
+@pytest.mark.parametrize(
+    ("disk", "words"),
+    [
+        (DiskState(False, 0.0, 0.0, (1.7, 1.8)), "is slow: a write takes 1.8 s"),
+        (DiskState(False, 7.2, 0.0, (0.0, 0.0)), "has not answered for 7 s"),
+        (DiskState(False, 0.0, 0.0, (0.0, 6.0)), ""),
+        (DiskState(True, 0.0, 0.0, (1.7, 1.8)), ""),
+    ],
+    ids=["slow", "hangs", "one stall", "errors"],
+)
+def test_a_slow_disk_is_named_with_its_time(disk: DiskState, words: str):
+    found = problems.slow_disk_problem(1, "n1", disk, 1.0)
+    assert (found and words in found["text"] and "space" not in found["fix"]) if words else found is None

@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.needs("root", "mkfs.ext4", "fsfreeze"),
     pytest.mark.hardware("loop devices"),
 ]
-WITHIN = 10.0  # seconds until the other node writes again
+WITHIN = 10.0 + 3  # seconds until the other node writes again, with the `store.hang_timeout` of these tests
 
 
 def run(*words: str | Path) -> None:
@@ -46,6 +46,8 @@ def disk(arbitrated: Cluster, tmp_path: Path) -> Iterator[Path]:
     try:
         shutil.copytree(kept, place, dirs_exist_ok=True)
         arbitrated.start(1)
+        arbitrated.wait_complete()
+        assert arbitrated.ctl(2, "config", "set", "store.hang_timeout", "3")[0] == 0
         wait_until(lambda: arbitrated.status(1)["may_fail"]["nodes"] == [1, 2], "that either node may fail")
         yield place
     finally:
@@ -99,6 +101,21 @@ def test_a_node_gives_way_and_returns_by_itself(
     arbitrated.wait_complete()
     arbitrated.wait_equal()
     assert arbitrated.pid(1) == pid
+
+
+def test_a_stall_is_named_and_forms_no_ring_if_giving_way_is_switched_off(arbitrated: Cluster, disk: Path) -> None:
+    assert arbitrated.ctl(2, "config", "set", "store.hang_timeout", "0")[0] == 0
+    ring = arbitrated.ring()
+
+    def silence() -> int:
+        found = {one["code"]: one["text"] for one in arbitrated.status(2)["problems"]}
+        return int(found["disk_slow"].split()[-2]) if "disk_slow" in found and "disk_error" not in found else 0
+
+    with frozen(disk):
+        assert arbitrated.ctl(2, "fs", "put", "file", stdin=b"x")[0] == 5
+        wait_until(lambda: silence() >= 12, "the measured time", timeout=30)
+    wait_until(lambda: {one["code"] for one in arbitrated.status(2)["problems"]} <= {"disk_space_low"}, "the end")
+    assert arbitrated.ring() == ring
 
 
 def test_a_node_with_a_read_only_file_system_gives_way(arbitrated: Cluster, disk: Path) -> None:

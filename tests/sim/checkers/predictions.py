@@ -24,7 +24,8 @@ class Experiment:
     predictions: what each member had predicted.
     failed:      the nodes that lost power, or ARBITER.
     went_on:     a surviving member acknowledged a write in time.
-    helped:      the survivors were joined by a node from outside their ring, or have lowered their expected votes.
+    helped:      the survivors were joined by a node from outside their ring, have lowered their expected votes, or
+                 include one whose disk hangs.
     sites:       for each member, the site that has failed by its configuration, if the failed nodes are exactly one.
     unplaced:    some member has no site, so that a site may be denied for that reason alone.
     """

@@ -190,6 +190,11 @@ class StoryCluster(Queries):
         for node in nodes:
             self._host(node).storage.hang(hung)
 
+    def slow_disk(self, *nodes: NodeId, seconds: float) -> None:
+        """Let each request to the stores of these nodes take this much longer."""
+        for node in nodes:
+            self._host(node).storage.log_delay = seconds
+
     def lose(self, matches: Callable[[Message], bool], times: int | None = 1) -> DropRule:
         """Lose the next `times` ring messages that match, and no others (tests/sim/stories/wire.py)."""
         return self.stage.wire.drop(matches, times)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from clusterd.config.sections import HANG_TIMEOUT
 from clusterd.node.give_way import PROBE_INTERVAL, Notice
 from tests.sim.arbiter.setup import COROSYNC, ArbiterSetup
 from tests.sim.checkers.predictions import WITHIN
@@ -19,9 +20,9 @@ from transport.ids import NodeId
 full = pytest.mark.full
 
 
-def writes_again(s: StoryCluster, node: NodeId) -> Call:
-    """Write on `node` until that succeeds, which must take at most WITHIN seconds from now."""
-    end = s.stage.clock.now + WITHIN
+def writes_again(s: StoryCluster, node: NodeId, within: float = WITHIN) -> Call:
+    """Write on `node` until that succeeds, which must take at most `within` seconds from now."""
+    end = s.stage.clock.now + within
     while (call := s.ended(s.write(node, "again"))).outcome != ACKED:
         s.until(lambda: s.writable(node), "writes", within=end - s.stage.clock.now)
     assert s.stage.clock.now <= end
@@ -41,12 +42,13 @@ def test_a_full_disk_does_not_stop_two_nodes_with_an_arbiter(story: Story) -> No
     assert (s.on_disk(call), s.notice(2, 1)) == ({1, 2}, None)
 
 
+@pytest.mark.slow
 def test_a_hanging_disk_does_not_stop_two_nodes(story: Story) -> None:
     """With two_node each node is quorate alone. Node 1 must not be, neither while it is away nor afterwards."""
     s = story(2, two_node=True)
     s.formed()
     s.hang_disk(1)
-    call = writes_again(s, 2)
+    call = writes_again(s, 2, HANG_TIMEOUT + WITHIN)
     assert s.quorate() == {2}
     s.power_off(2)
     s.hang_disk(1, hung=False)
@@ -104,7 +106,7 @@ def test_the_others_write_again(story: Story, cluster: str, trouble: str) -> Non
     s = create(story)
     others = s.ring(sick) - {sick}
     getattr(s, trouble)(sick)
-    writes_again(s, min(others))
+    writes_again(s, min(others), WITHIN + HANG_TIMEOUT * (leaves and trouble == "hang_disk"))
     s.run(12.0)
     assert s.quorate() == s.ring(min(others)) == (others if leaves else others | {sick})
     s.acked(max(others), "later")
@@ -235,11 +237,108 @@ def test_an_idle_node_notices_its_failed_disk(story: Story) -> None:
 def test_a_short_failure_costs_no_ring(story: Story) -> None:
     s = with_arbiter(story)
     before = s.ring_id(1)
-    s.hang_disk(1)
+    s.fill_disk(1)
     call = s.write(2, "x")
-    s.run(4.5)
-    s.hang_disk(1, hung=False)
+    s.run(1.5)
+    s.fill_disk(1, full=False)
     assert (s.ended(call).outcome, s.ring_id(1), s.lapses()) == (ACKED, before, 0)
+
+
+def keep_writing(s: StoryCluster, seconds: float) -> None:
+    end = s.stage.clock.now + seconds
+    while s.stage.clock.now < end:
+        s.ended(s.write(2, "busy"))
+        s.run(0.5)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [6, HANG_TIMEOUT - 3])
+def test_a_stall_costs_no_ring(story: Story, seconds: float) -> None:
+    s = with_arbiter(story)
+    before = s.ring_id(1)
+    s.hang_disk(1)
+    s.write(2, "x")
+    s.run(seconds)
+    s.hang_disk(1, hung=False)
+    writes_again(s, 2)
+    assert (s.ring_id(1), s.lapses()) == (before, 0)
+
+
+@full
+@pytest.mark.parametrize("slow", [(1,), (1, 2)], ids=["one", "both"])
+def test_slow_disks_cost_no_ring(story: Story, slow: tuple[NodeId, ...]) -> None:
+    """As under a backup. A disk that answers does not hang, however late it is."""
+    s = with_arbiter(story)
+    before = s.ring_id(1)
+    for seconds in (2.0, 8.0, 5.0, 8.0):
+        s.slow_disk(*slow, seconds=seconds)
+        keep_writing(s, 15)
+    s.slow_disk(*slow, seconds=0.0)
+    s.run(8.0)
+    writes_again(s, 2)
+    assert (s.ring_id(1), s.lapses()) == (before, 0)
+
+
+@pytest.mark.slow
+def test_storage_that_hangs_for_both_nodes_costs_no_ring(story: Story) -> None:
+    """It resumes a moment later for one of them."""
+    s = with_arbiter(story)
+    before = s.ring_id(1)
+    s.hang_disk(1, 2)
+    keep_writing(s, HANG_TIMEOUT + WITHIN)
+    s.hang_disk(2, hung=False)
+    s.run(1.5)
+    s.hang_disk(1, hung=False)
+    writes_again(s, 2)
+    assert (s.ring_id(1), s.lapses()) == (before, 0)
+
+
+@full
+def test_a_disk_that_does_not_complain_is_not_taken_for_a_working_one(story: Story) -> None:
+    """Node 2 behaves like one of version 0.3.0."""
+    s = with_arbiter(story)
+    s._running(2).give_way._answers.update = lambda *_: None  # type: ignore[method-assign]
+    s.hang_disk(1)
+    keep_writing(s, HANG_TIMEOUT + WITHIN)
+    assert (s.rings(), s.lapses()) == ([{1, 2}], 0)
+
+
+@full
+def test_the_slow_probe_of_an_idle_node_does_not_lock_it_out(story: Story) -> None:
+    s = with_arbiter(story)
+    s.slow_disk(1, seconds=6.0)
+    s.run(PROBE_INTERVAL + WITHIN)
+    s.slow_disk(1, seconds=0.0)
+    s.power_off(2)
+    s.run(6.0)
+    writes_again(s, 1)
+
+
+@full
+def test_a_node_returns_only_when_its_disk_is_quick_again(story: Story) -> None:
+    s = with_arbiter(story)
+    s.hang_disk(1)
+    writes_again(s, 2, HANG_TIMEOUT + WITHIN)
+    rings = s.rings_formed(2)
+    s.slow_disk(1, seconds=5.0)
+    s.hang_disk(1, hung=False)
+    s.run(20.0)
+    assert (s.quorate(), s.rings_formed(2)) == ({2}, rings)
+    s.slow_disk(1, seconds=0.0)
+    s.until(lambda: s.quorate() == {1, 2}, "its return", within=WITHIN)
+
+
+@full
+def test_a_slow_disk_is_measured_on_an_idle_node_until_it_recovers(story: Story) -> None:
+    s = with_arbiter(story)
+
+    def latency() -> float:
+        return min(s._running(1).replica.disk_state(0.0).latencies)
+
+    s.slow_disk(1, seconds=1.8)
+    s.until(lambda: 1.8 <= latency() < 1.9, "two slow probes", within=PROBE_INTERVAL + WITHIN)
+    s.slow_disk(1, seconds=0.0)
+    s.until(lambda: latency() < 0.1, "a quick probe", within=6.0)
 
 
 @full
