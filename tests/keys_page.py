@@ -105,7 +105,7 @@ MEANINGS = {
     "web": {"terminal": "administrators can open terminals in the browser"},
     "uidgid": {
         "uid": "a user who may use corosync's programs",
-        "gid": "the same for a group, which may also change ordinary files",
+        "gid": "the same for a group, which may also change files below `apps/`",
     },
     "system": {
         "sched_rr": "real-time priority",
@@ -143,8 +143,7 @@ def _row(path: str, model: type[SectionModel], keys: str, meaning: str) -> str:
     defaults = [model.model_fields[key].default for key in keys.split()]
     shown = [("yes" if value else "no") if isinstance(value, bool) else value for value in defaults]
     default = ", ".join(str(value) for value in shown if value not in (None, "", b""))
-    numbered = "uidgid.0" if path == "uidgid" else path
-    restart = "; *restart*" if re.fullmatch(reload._RESTART, f"{numbered}.{keys.split()[0]}") else ""
+    restart = "; *restart*" if re.fullmatch(reload._RESTART, f"{path}.{keys.split()[0]}") else ""
     return f"| {_listed(keys)} | {default} | {meaning}{restart} |"
 
 

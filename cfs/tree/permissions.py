@@ -5,27 +5,19 @@ normalized first (cfs/tree/paths.py). There are four kinds of files:
 
 private:  `priv`, `nodes/NAME/priv` and everything below them. Only ADMIN has access.
 key:      the keys of web servers. They are not private, because Proxmox VE's web server needs them.
-reserved: files that clusterd or Proxmox VE interprets. Only ADMIN may change them.
-ordinary: everything else.
+ordinary: everything below `apps`.
+reserved: everything else. Only ADMIN may change it or read its old versions: any name may be a temporary one of root's.
 """
 
 from __future__ import annotations
 
-import re
 import sys
 from enum import Flag
 
 from cfs.limits import NAME_BYTES
 
-_RESERVED = frozenset(
-    {"nodes", "priv", "ha", "sdn", "firewall", "mapping", "virtual-guest", "notification-templates", "reserved-ids"}
-    | {"local", "qemu-server", "lxc", "openvz"}
-)
-"""Names in the root directory that are reserved, with everything below them."""
-_RESERVED_PREFIXES = ("clusterd", "corosync", "ceph", "vzdump", "pve-", "authkey", ".")
-"""The dot is for special files, and for the temporary files of rsync and editors."""
-_RESERVED_PATTERN = re.compile(r"\.cfg\b|\Ased[A-Za-z0-9]{6}\Z").search
-"""Includes the temporary files that are about to replace such a file: `user.cfg.tmp.PID`, and that of `sed -i`."""
+APPS = "apps"
+"""The directory of the programs that run in the configured group."""
 
 
 class Caller(Flag):
@@ -58,15 +50,8 @@ def is_key(path: str) -> bool:
 
 
 def is_reserved(path: str) -> bool:
-    """Return True if `path` is reserved, which means that only ADMIN may change it.
-
-    Reserved files may specify commands, keys, identities, permissions or paths on the host. Only the first path
-    component is checked. An ordinary directory therefore contains nothing reserved, and can be moved as a whole.
-    """
-    first = path.partition("/")[0]
-    if not first or first in _RESERVED or first.startswith(_RESERVED_PREFIXES):
-        return True
-    return is_key(first) or _RESERVED_PATTERN(first) is not None
+    """Return True if only ADMIN may change `path`. An ordinary directory contains nothing reserved."""
+    return not path.startswith(f"{APPS}/")
 
 
 def may_contain_private(path: str) -> bool:
@@ -114,6 +99,11 @@ def may_list(caller: Caller, path: str) -> bool:
 def may_read(caller: Caller, path: str) -> bool:
     """Return True if the caller may read a file's content."""
     return Caller.VIEWER in caller and may_list(caller, path)
+
+
+def may_read_history(caller: Caller, path: str) -> bool:
+    """Return True if the caller may read old versions of the entry at `path`, and of all entries below it."""
+    return caller is Caller.ADMIN or (Caller.VIEWER in caller and not is_reserved(f"{path}/"))
 
 
 def may_change(caller: Caller, path: str) -> bool:

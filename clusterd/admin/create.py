@@ -22,7 +22,7 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import certificate_renewal, renewal
-from clusterd.paths import JOIN_PASSWORD, PRIVATE_FOLDER
+from clusterd.paths import ADMIN_SALT, JOIN_PASSWORD, WEB_FOLDER
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
 from clusterd.state.node_paths import NodePaths
@@ -129,7 +129,8 @@ def _report_leftovers(paths: NodePaths, node: str, report: ReportStep) -> None:
 def set_password(client: Client, new: str) -> bool:
     """Set the password for adding nodes. Return False if that password was already set.
 
-    An existing second factor (TOTP) is kept.
+    An existing second factor (TOTP) is kept. The new ADMIN_SALT keeps the sessions that this ends from becoming valid
+    again if the password is removed.
     """
     present, revision = b"", 0
     with contextlib.suppress(NotFound):
@@ -137,8 +138,14 @@ def set_password(client: Client, new: str) -> bool:
         present, revision = found["data"], found["revision"]
         if password.was_checked(present) and password.matches(new, totp.password_part(present)):
             return False
-    client.mkdir(PRIVATE_FOLDER, parents=True)
-    client.cas(JOIN_PASSWORD, totp.keep_factor(present, password.password_file(new)), revision)
+    data = totp.keep_factor(present, password.password_file(new))
+    client.transaction(
+        [
+            {"op": "mkdir", "path": WEB_FOLDER, "parents": True},
+            {"op": "put", "path": JOIN_PASSWORD, "data": data, "revision": revision},
+            {"op": "put", "path": ADMIN_SALT, "data": os.urandom(16).hex().encode()},
+        ]
+    )
     return True
 
 

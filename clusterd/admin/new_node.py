@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from clusterd.admin import create, https_client, join, names, storages
+from clusterd.admin import create, heuristics, https_client, join, names, storages
 from clusterd.admin.belongings import Belongings, read_belongings
 from clusterd.admin.guests import check_no_pmxcfs_guests
 from clusterd.admin.join_info import JoinInfo
@@ -90,6 +90,7 @@ def join_cluster(
     if not dry_run:
         pid = attempt.run(plan).pid
         storages.allow_configured(paths, recorder, recorder.warn, skipped=own.storages)
+        heuristics.allow_configured(paths, recorder, recorder.warn)
         service.wait_for_companions(paths)
     return {
         "cluster": plan.cluster,

@@ -1,7 +1,6 @@
 """Adds the storages in the tree's storage.cfg to the list of storages that guests on this host may use.
 
-This happens only when root chooses to trust the tree: during an installation, join, import or restore. Debian's package
-runs this module as a program.
+This happens only when root chooses to trust the tree: during an installation, join, import or restore.
 """
 
 from __future__ import annotations
@@ -14,11 +13,10 @@ from clusterd.admin import create
 from clusterd.admin.report import ReportStep
 from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.config.section_file import replace_section
-from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import extensions
 from clusterd.paths import STORAGES
 from clusterd.state import old_cluster
-from clusterd.state.node_paths import NodePaths, node_paths
+from clusterd.state.node_paths import NodePaths
 
 
 def allow_configured(
@@ -63,11 +61,3 @@ def read_storages(paths: NodePaths) -> tuple[str, str]:
             raise Failed(f"this node's store cannot be read: {error}") from None
         data = b"".join(bytes(entry.data) for entry in tree.ls() if entry.path == STORAGES) if tree else b""
     return data.decode(errors="replace"), config.name_of(config.me)
-
-
-def _print(sentence: str) -> None:
-    print(sentence.encode("unicode_escape").decode())
-
-
-if __name__ == "__main__":
-    allow_configured(node_paths(None, None, DEFAULT_SOCKET), _print, _print, only_first=True)

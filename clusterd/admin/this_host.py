@@ -6,14 +6,13 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired
 
-from clusterd.admin import create, storages
+from clusterd.admin import create, first_upgrade
 from clusterd.admin.processes import install, service
 from clusterd.admin.processes.install import InstallTarget
 from clusterd.admin.report import Changes, Recorder, Report
 from clusterd.client import Conflict
-from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.state import unfinished_join
-from clusterd.state.node_paths import NodePaths, node_paths
+from clusterd.state.node_paths import NodePaths
 
 if TYPE_CHECKING:
     from clusterd.admin.stopped_node import StoppedNode
@@ -49,7 +48,7 @@ def install_clusterd(
     recorder, before = Recorder(report), install.list_installed(target)
     install.install(target, pages, scripts, recorder, compat)
     if not target.staging:
-        storages.allow_configured(node_paths(None, None, DEFAULT_SOCKET), recorder, recorder.warn, only_first=True)
+        first_upgrade.allow_configured(recorder, recorder.warn)
     return {"changed": _find_changed(before, install.list_installed(target)), "steps": recorder.steps}
 
 

@@ -1,8 +1,8 @@
 """Identifies the clients of the local socket and decides what they may do (docs/reference/security.md).
 
 The kernel reports which process has connected (SO_PEERCRED); the client's own claims are ignored. Root and the daemon's
-user may do everything. Members of one configured group may change ordinary files and use locks. Every local user may
-read the cluster's status and quorum state. The rules for file access are in cfs/tree/permissions.py.
+user may do everything. Members of one configured group may change files below `apps` and use locks. Every local user
+may read the cluster's status and quorum state. The rules for file access are in cfs/tree/permissions.py.
 
 The web service can act on behalf of a web user. To do so, it sends that user's session ticket or API token in the first
 message of a connection. The connection then has only that user's permissions.
@@ -100,12 +100,12 @@ def peer_of(sock: socket.socket) -> Peer:
     return Peer(pid, uid, gid, kernel.read_peer_groups(sock.fileno()))
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Authority:
     """The rules that decide what each client of the local socket may do.
 
     uid:   the uid of the daemon's user.
-    group: the gid of the group that may change ordinary files, or None.
+    group: the gid of the group that may change ordinary files, or None. It follows the configuration.
     web:   the uid of the web service, or None. This service may forward requests from joining hosts, which
            authenticate themselves.
     proxy: the gid of Proxmox VE's web server, or None if it is not installed.
@@ -181,11 +181,14 @@ class Authority:
         for path in request.read():
             if not permissions.may_read(caller, path):
                 return f"{path or '/'}: only root, the daemon's user and members of its group may read files", hint
+        for path in request.read_history():
+            if not permissions.may_read_history(caller, path):
+                return f"{path or '/'}: outside apps/, only administrators may read old versions", hint
         for path in request.changed():
             if not permissions.may_change(caller, path):
-                return f"{path}: this path is reserved, so only root and the daemon's user may change it", hint
+                return f"{path}: this path is reserved; the group may change only what is below apps/", hint
         if name := request.reserved_name():
-            return f"{name} is reserved, so only root and the daemon's user may use it", hint
+            return f"{name} is reserved; the group may use only names that start with app-", hint
         return None
 
 
@@ -195,7 +198,7 @@ def read_authority(groups: tuple[str, ...], proxy: str | None, log: Log) -> Auth
     groups: names or gids. Members of the first group that exists may change ordinary files.
     proxy:  the group of Proxmox VE's web server, or None if that is not installed.
     """
-    return Authority(group=_gid(groups, log), web=_uid(WEB_USER), proxy=_gid((proxy,), log) if proxy else None)
+    return Authority(group=find_gid(groups, log), web=_uid(WEB_USER), proxy=find_gid((proxy,), log) if proxy else None)
 
 
 def _uid(name: str) -> int | None:
@@ -205,7 +208,8 @@ def _uid(name: str) -> int | None:
         return None
 
 
-def _gid(groups: tuple[str, ...], log: Log) -> int | None:
+def find_gid(groups: tuple[str, ...], log: Log) -> int | None:
+    """Return the gid of the first of these groups that exists, or None. This call may wait for a name service."""
     for name in groups:
         try:
             return int(name) if name.isdigit() else grp.getgrnam(name).gr_gid

@@ -37,9 +37,14 @@ def canonical_address(address: str) -> str:
 
 
 def counted_address(address: str) -> str:
-    """Return the key under which an address is rate-limited: an IPv4 address itself, or an IPv6 address's /64."""
+    """Return the key under which an address is rate-limited: an IPv4 address itself, or an IPv6 address's /64.
+
+    All loopback addresses count as one, because any local user can choose among them.
+    """
     found = canonical_address(address)
     try:
+        if ipaddress.ip_address(found).is_loopback:
+            return "127.0.0.1"
         return str(ipaddress.IPv6Network((found.partition("%")[0], 64), strict=False))
     except ValueError:
         return found

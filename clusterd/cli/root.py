@@ -90,7 +90,12 @@ COMMANDS: dict[str, str | Group] = {
     ),
     "arbiter": Group(
         "Manage the arbiter, which breaks ties between nodes.",
-        {"setup": ".cluster.arbiter:setup", "status": ".cluster.arbiter:status", "remove": ".cluster.arbiter:remove"},
+        {
+            "setup": ".cluster.arbiter:setup",
+            "status": ".cluster.arbiter:status",
+            "allow": ".cluster.arbiter:allow",
+            "remove": ".cluster.arbiter:remove",
+        },
     ),
     "config": Group(
         "Show and change the configuration, corosync.conf.",

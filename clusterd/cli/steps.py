@@ -39,15 +39,16 @@ def _check_length(secret: str) -> str:
 def prompt_secret(prompt: str, instead: str) -> str:
     """Prompt for a secret without echoing it.
 
-    instead: a command that reads the secret from a file. If there is no terminal, the error's hint suggests this
-             command, followed by `FILE`.
+    instead: the option, or a whole command with that option, that reads the secret from a file. Without a terminal,
+             the error's hint suggests it.
     Raises UsageError if the secret is too long or if there is no terminal.
     """
     import getpass
 
     if not is_interactive():
         text = f"cannot prompt without a terminal: {prompt}"
-        raise UsageError(text, f"run `{instead} FILE`; for standard input, use `-` as FILE")
+        step = f"add `{instead} FILE` to the command" if instead.startswith("--") else f"run `{instead} FILE`"
+        raise UsageError(text, f"{step}; for standard input, use `-` as FILE")
     return _check_length(getpass.getpass(f"{prompt}: "))
 
 
@@ -56,13 +57,13 @@ def read_code(path: str | None, prompt: str = "") -> str:
 
     Raises UsageError if the code does not have six digits.
     """
-    code = "".join((prompt_secret(prompt, "") if path is None else read_secret(path)).split())
+    code = "".join((prompt_secret(prompt, "--code-file") if path is None else read_secret(path)).split())
     if not (len(code) == 6 and code.isascii() and code.isdigit()):
         raise UsageError("a code has six digits", "nothing was changed")
     return code
 
 
-def prompt_new_secret(prompt: str, instead: str = "clusterctl password --password-file") -> str:
+def prompt_new_secret(prompt: str, instead: str) -> str:
     """Prompt for a new secret twice, and repeat until both inputs match. Return "" if the first input is empty.
 
     instead: see `prompt_secret`.

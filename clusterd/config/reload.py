@@ -22,7 +22,7 @@ _REFUSED = {
 _RESTART = (
     r"quorum\.(wait_for_all|last_man_standing|last_man_standing_window|auto_tie_breaker|auto_tie_breaker_node"
     r"|allow_downscale|expected_votes_tracking)"
-    r"|store\.durability|logging\..*|uidgid\..*\.gid|system\.(?!firewall$).*|totem\.keyfile"
+    r"|store\.durability|logging\..*|system\.(?!firewall$).*|totem\.keyfile"
 )
 _LISTED = 4  # addresses in the sentence about a new link
 _SECRET = re.compile(r"totem\.key$")

@@ -1,7 +1,7 @@
-"""Lists the names of locks, process groups and status values that only root and the daemon's user may use.
+"""Lists the names of locks, process groups and status values that services act on, and those for applications.
 
-Services that run as root act on these names. Every name that starts with `clusterd` is reserved, so use that prefix
-for new ones. The reserved files are listed in cfs/tree/permissions.py.
+Through the local socket, only root and the daemon's user may use a name that does not start with `app-`. The reserved
+names also have room of their own, and corosync's services refuse the reserved groups. Start new ones with `clusterd`.
 """
 
 from __future__ import annotations
@@ -10,9 +10,9 @@ _OWN = "clusterd"
 _PACEMAKER = ("pacemakerd", "attrd", "cib", "crmd", "stonith-ng")
 
 
-def is_reserved_lease(name: str) -> bool:
-    """Return True for reserved locks, such as those that serialize node restarts and changes to a storage."""
-    return name == "restart" or name.startswith((_OWN, "storage-"))
+def is_for_apps(name: str) -> bool:
+    """Return True for a name that the members of the configured group may use."""
+    return name.startswith("app-")
 
 
 def is_reserved_value(key: str) -> bool:

@@ -36,7 +36,7 @@ from cfs.log.disk_requests import (
 )
 from cfs.node_status.service import EntryLogged, ValueChanged
 from clusterd import __version__
-from clusterd.auth.credentials import read_authority
+from clusterd.auth.credentials import find_gid, read_authority
 from clusterd.compat.ipc.server import IpcServer
 from clusterd.compat.programs import CompatServices
 from clusterd.config.reload import compare_configs
@@ -58,8 +58,9 @@ from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import VoteChanger
-from clusterd.host import interfaces, network_card, power, proxmox, wake_on_lan
+from clusterd.host import allow_list, interfaces, network_card, power, proxmox, wake_on_lan
 from clusterd.host.loop_watch.watch import LoopWatch
+from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.realtime import freeze_new_tree
 from clusterd.host.systemd import RESTART_SIGNAL, Notifier
 from clusterd.host.waiting import wait_until_async
@@ -139,7 +140,8 @@ class Daemon:
         self.config_name = str(options.config)
         self._files = files
         self.authority = read_authority(files.config.gids, proxmox.GROUP if proxmox.is_installed() else None, log)
-        self.group = self.authority.group
+        self._gids = files.config.gids
+        self._regrouping: asyncio.Task[None] | None = None
         self.log = self._log = log
         self._notify = notifier
         self._watch = watch
@@ -252,9 +254,11 @@ class Daemon:
         self._driver: Driver[NodeEvent] = Driver(
             loop, node, self._on_event, self._on_clock_jump, self._watch.on_late_timer
         )
-        self._arbiter = ArbiterConnection(loop, node, self._driver, self._address_book, self._log)
+        allowed = None if self._options.lab else allow_list.HEURISTICS
+        self._arbiter = ArbiterConnection(loop, node, self._driver, self._address_book, self._log, allowed)
         self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
         self._views.arbiter_address = lambda: self._arbiter.address
+        self._views.problems.heuristics_refusal = lambda: self._arbiter.refusal
         self._views.is_join_pending = lambda: self._unfinished_join.pending
 
     def _create_writers(self) -> None:
@@ -600,7 +604,21 @@ class Daemon:
         self._periodic.nodes_changed()
         self.handlers.admission.on_config_applied()
         self.handlers.local.specials.count_members_change()
+        if event.config.gids != self._gids:
+            self._gids = event.config.gids
+            self._regrouping = log_failure(self._loop.create_task(self._change_group(self._gids)))
         self.handlers.on_tree_change()  # copies of the tree also contain this node's name
+
+    async def _change_group(self, gids: tuple[str, ...]) -> None:
+        """Give the group's rights to another one. The old one does not keep them while the name service is asked."""
+        self._set_group(None)
+        group = await run_in_own_thread(partial(find_gid, gids, self._log))
+        if gids == self._gids:
+            self._set_group(group)
+
+    def _set_group(self, group: int | None) -> None:
+        self._server.set_group(group)
+        self.handlers.on_tree_change()
 
     def _on_keys(self, event: KeysChanged) -> None:
         self._state_files.write_keys(self.keyring)

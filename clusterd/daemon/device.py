@@ -12,10 +12,11 @@ import ssl
 import subprocess
 from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.arbiter_line import ArbiterLine
-from clusterd.daemon.heuristics import HeuristicsRun
+from clusterd.daemon.heuristics import HeuristicsRun, find_refusal
 from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.tls import WRONG_TIME, client_context
 from clusterd.node.events import NodeEvent
@@ -30,6 +31,7 @@ from transport.io.failures import log_failure
 CLOSE_TIMEOUT = 1.0
 """Seconds that an arbiter has to close a connection too. Until then, TLS reads what it sends."""
 _FAMILIES = {0: "ipv6-4", 4: "ipv4", 6: "ipv6"}
+_RECHECK = 2.0  # seconds between two looks at the list of allowed heuristics, while it lacks one
 
 
 class _Connection(asyncio.Protocol):
@@ -52,10 +54,19 @@ class _Connection(asyncio.Protocol):
 
 
 class ArbiterConnection:
-    """Performs the I/O that the quorum device's client requests (quorum/device/client_events.py)."""
+    """Performs the I/O that the quorum device's client requests (quorum/device/client_events.py).
+
+    allowed: root's list of the heuristics that may run; None allows all.
+    """
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, node: Node, driver: Driver[NodeEvent], book: AddressBook, log: Log
+        self,
+        loop: asyncio.AbstractEventLoop,
+        node: Node,
+        driver: Driver[NodeEvent],
+        book: AddressBook,
+        log: Log,
+        allowed: Path | None,
     ) -> None:
         self._loop = loop
         self._node = node
@@ -68,6 +79,9 @@ class ArbiterConnection:
         self._judgment: asyncio.Task[None] | None = None
         self._stuck: dict[str, subprocess.Popen[bytes]] = {}  # commands of the heuristics
         self._failure = ""  # of the last heuristics
+        self._allowed = allowed
+        self.refusal: str | None = None
+        """Why the last heuristics were not run; "" if they have been allowed since, and None if they were run."""
         self._attempts = 0
         self._credentials = self._read_credentials()
         self.line = ArbiterLine()
@@ -188,17 +202,28 @@ class ArbiterConnection:
         config = self._node.active_config.config.device
         if config is not None:
             self._heuristics = HeuristicsRun(config.heuristics.commands, timeout, self._stuck)
-            self._judgment = log_failure(self._loop.create_task(self._judge(self._heuristics)))
+            self._judgment = log_failure(
+                self._loop.create_task(self._judge(self._heuristics, config.heuristics.commands))
+            )
 
-    async def _judge(self, run: HeuristicsRun) -> None:
-        failure = await run_in_own_thread(run.run)
+    async def _judge(self, run: HeuristicsRun, commands: tuple[tuple[str, str], ...]) -> None:
+        check = partial(find_refusal, commands, self._allowed)
+        refusal = await run_in_own_thread(check)
+        failure = refusal or await run_in_own_thread(run.run)
         client = self._node.device.client
         if run is not self._heuristics or client is None:
             return
         if failure != self._failure:
             self._failure = failure
             (self._log.warning if failure else self._log.info)(f"device: heuristics: {failure or 'passed'}")
+        self.refusal = refusal or None
         self.call(client.on_heuristics, not failure)
+        while refusal and run is self._heuristics and not self._driver.closed:  # the next run may be days away
+            self.refusal = refusal
+            await asyncio.sleep(_RECHECK)
+            refusal = await run_in_own_thread(check)
+        if self.refusal and run is self._heuristics:
+            self.refusal = ""
 
 
 def _make_context(data: bytes) -> ssl.SSLContext:

@@ -9,7 +9,10 @@ import signal
 import subprocess
 import threading
 import time
+from pathlib import Path
 
+from clusterd.control.client_errors import ConfigRefused
+from clusterd.host.allow_list import read_list
 from clusterd.host.children import start_child
 
 _POLL = 0.02
@@ -20,6 +23,23 @@ _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 MAX_OUTPUT = 300
 """The number of bytes at the end of a command's error output that are reported."""
 _PIPE_SIZE = 65536
+
+
+def find_refusal(commands: tuple[tuple[str, str], ...], allowed: Path | None) -> str:
+    """Return why root's list does not allow all these commands, or "" if it does. This call blocks.
+
+    allowed: the list (clusterd/host/allow_list.py); None allows everything, as in a lab.
+    """
+    if allowed is None or not commands:
+        return ""
+    try:
+        listed = read_list(allowed, "heuristic") or []
+    except ConfigRefused as error:
+        return error.message
+    except OSError as error:
+        return f"{allowed} cannot be read: {error.strerror}"
+    refused = [name for name, line in commands if line not in listed]
+    return f"root has not allowed exec_{refused[0]} on this host" if refused else ""
 
 
 class HeuristicsRun:

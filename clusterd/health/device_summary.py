@@ -175,7 +175,11 @@ def describe_disk(device: QuorumDevice) -> str:
     return f"{state}; has {'a' if witness['has_record'] else 'no'} record of this cluster"
 
 
-def heuristics_problem(me: int, name_of: Callable[[int], str]) -> Problem:
+def heuristics_problem(me: int, name_of: Callable[[int], str], refusal: str | None = None) -> Problem:
+    """Return the problem of a node whose heuristics have failed. refusal: why they were not run, if so."""
+    if refusal:
+        text = f"the heuristics of {name_of(me)} count as failed: {refusal}"
+        return warning(CHECK, me, text, f"on {name_of(me)}: clusterctl arbiter allow", code="heuristics_not_allowed")
     text = f"{name_of(me)} failed the last heuristics, so the arbiter prefers other nodes after a split"
     return warning(
         CHECK, me, text, f"on {name_of(me)}: journalctl -u clusterd --grep heuristics", code="heuristics_failed"

@@ -239,8 +239,13 @@ class ActiveConfig:
             loaded = self._load(text, False)
         except ConfigError:
             return []
+        if loaded is None:
+            return []
         known = {_sentence(line) for line in self.config.warnings}
-        return [line for line in (loaded.config.warnings if loaded else ()) if _sentence(line) not in known]
+        found = [line for line in loaded.config.warnings if _sentence(line) not in known]
+        if _heuristics(loaded.config) - _heuristics(self.config):
+            found.append("new heuristics count as failed on each host until root runs `clusterctl arbiter allow` there")
+        return found
 
     def activate(self, body: bytes) -> tuple[LoadedConfig, ConfigDifference] | None:
         """Activate the configuration that the members have agreed on. Return None if it does not list this node.
@@ -315,6 +320,10 @@ class ActiveConfig:
         if self._judge_key(body) != []:
             raise Refused(f"cluster key generation {int.from_bytes(body[:8], 'big')} has not been received yet")
         return int.from_bytes(body[:8], "big")
+
+
+def _heuristics(config: ClusterConfig) -> set[str]:
+    return set() if config.device is None else {line for _, line in config.device.heuristics.commands}
 
 
 def _sentence(warning: str) -> str:

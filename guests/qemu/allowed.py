@@ -7,6 +7,7 @@ location per line: a directory path without symbolic links, `lvm:GROUP` or `zfs:
 from __future__ import annotations
 
 import os
+import pwd
 import re
 import shlex
 from collections.abc import Iterable
@@ -14,15 +15,17 @@ from pathlib import Path, PurePath
 
 from clusterd.client import ConfigRefused
 from clusterd.config.storage_file import LOCAL_DIRECTORY
+from clusterd.host.allow_list import read_list, write_list
 from guests.config.storage import Storage
-from guests.qemu.paths import sync_path
 
-_HEADER = "# The places in which guests may have volumes on this host. See: clusterctl storage --help\n"
+_COMMENT = "The places in which guests may have volumes on this host. See: clusterctl storage --help"
 _PLACE = re.compile(r"/[ -~]*|lvm:\w[\w.+-]*|zfs:\w[\w.+-]*(/\w[\w.+-]*)*", re.ASCII)
-_SYSTEM = re.compile(
-    r"/(var(/lib)?)?$|/(bin|boot|dev|efi|etc|lib(32|64|x32)?|proc|run|sbin|sys|tmp|usr|var/(spool|tmp))(/|$)"
-    r"|/var/lib/(clusterd[\w-]*|confexts|dpkg|extensions|machines|portables|systemd)(/|$)"
+_STANDARD = re.compile(
+    r"/($|(bin|boot|dev|efi|etc|home|lib(32|64|x32)?|lost\+found|nix|opt|proc|root|run|sbin|snap|sys|tmp|usr|var)(/|$))"
 )
+"""The directories that belong to the system and its users. Others, such as /srv, /mnt or /tank, are for data."""
+_FOR_DATA = re.compile(r"/(home/[^/]+/|opt/[^/]+($|/)|var/lib/(vz|libvirt/images)($|/))")
+"""The places within them where volumes are usual."""
 
 
 def resolve_place(text: str) -> str:
@@ -46,12 +49,14 @@ def place_of(storage: Storage) -> str:
 
 
 def is_dangerous(place: str) -> bool:
-    """Return True for a system directory such as /etc or /tmp, and for any path that contains a hidden directory.
+    """Return True for a directory of the system or of root, and for any path that contains a hidden directory.
 
     Volumes are unsafe there: either the host's own programs read files from such a directory, or any user can write
     to it.
     """
-    return bool(_SYSTEM.match(place)) or any(part.startswith(".") for part in PurePath(place).parts)
+    path, home = PurePath(place), pwd.getpwuid(0).pw_dir
+    is_standard = bool(_STANDARD.match(place)) and not _FOR_DATA.match(place)
+    return is_standard or (home != "/" and path.is_relative_to(home)) or any(part[0] == "." for part in path.parts)
 
 
 def advise(place: str) -> str:
@@ -66,24 +71,10 @@ def read_allowed(path: Path) -> list[str]:
 
     Raises ConfigRefused if other users can modify the file or its directory. Raises OSError if it cannot be read.
     """
-    try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
-    except FileNotFoundError:
-        return [resolve_place(LOCAL_DIRECTORY)]
-    with open(descriptor, errors="replace") as file:  # noqa: PTH123
-        for name, found in ((path, os.fstat(descriptor)), (path.parent, path.parent.stat())):
-            if found.st_uid not in (0, os.geteuid()) or found.st_mode & 0o022:
-                text = f"no storage is allowed, because other users than root can change {name}"
-                raise ConfigRefused(text, f"check {path}, then run: chown root {name} && chmod go-w {name}")
-        return [line for line in file.read().splitlines() if _PLACE.fullmatch(line)]
+    lines = read_list(path, "storage", (0, os.geteuid()))
+    return [resolve_place(LOCAL_DIRECTORY)] if lines is None else [line for line in lines if _PLACE.fullmatch(line)]
 
 
 def write_allowed(path: Path, places: Iterable[str]) -> None:
     """Replace the allow list file, and flush it to disk. Raises OSError."""
-    fresh = path.with_name(f".{path.name}.{os.getpid()}")
-    fresh.touch(0o600)
-    fresh.write_text(_HEADER + "".join(f"{place}\n" for place in dict.fromkeys(places)))
-    fresh.chmod(0o644)
-    sync_path(fresh)
-    fresh.replace(path)
-    sync_path(path.parent)
+    write_list(path, _COMMENT, places)

@@ -27,7 +27,7 @@ from clusterd.client import AsyncClient
 from clusterd.compat.pve2 import service as pve2
 from clusterd.compat.service import Credentials
 from clusterd.control.requests import OPERATIONS
-from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease, is_reserved_value
+from clusterd.control.reserved_names import is_for_apps, is_reserved_group, is_reserved_value
 from clusterd.mount import filesystem
 from clusterd.mount.ownership import Ownership
 from clusterd.server.connections import connection
@@ -52,25 +52,29 @@ CALLERS = {
     "administrator": (Peer(1, 700, 700), "admin:secret"),
 }
 """Role -> the process, and the credential in its hello."""
-RESERVED = {"group": "clusterd-guests", "name": "restart", "key": "nodeip"}
+NAMES = "group", "name", "key"
+"""The arguments that name a process group, a lock or a status value."""
 
 
 def attempts(name: str) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield arguments for an operation, with the kind of file or name in them. Each argument gets each kind."""
     given = REQUESTS.get(name, {}) | ({"name": ".vmlist"} if name == "special" else {})
     fields = OPERATIONS[name].request.model_fields
-    plain = given | {field: "app/b" for field in ("path", "to") if field in fields}
+    plain = given | {field: "apps/b" for field in ("path", "to") if field in fields}
+    names = [field for field in NAMES if field in fields and SOCKET[name] == "change"]
+    plain |= dict.fromkeys(names, "app-a")
+    if "parts" in fields:
+        plain["parts"] = [{"op": "mkdir", "path": "apps/b"}]
     yield "ordinary", plain
-    if SOCKET[name] == "change":
-        yield from (("reserved", plain | {field: RESERVED[field]}) for field in RESERVED if field in fields)
+    yield from (("reserved", plain | {field: "unheard-of"}) for field in names)
     for kind, path in PATHS.items():
         spelled = "/" + path.replace("/", "//")
         yield from ((kind, plain | {field: spelled}) for field in ("path", "to") if field in fields)
         if "paths" in fields:
             yield kind, plain | {"paths": ["a", spelled]}
         if "parts" in fields:
-            for part in ({"op": "rm", "path": spelled}, {"op": "mv", "path": "a", "to": spelled}):
-                yield kind, {"operation_id": IDENT, "parts": [{"op": "mkdir", "path": "b"}, part]}
+            for part in ({"op": "rm", "path": spelled}, {"op": "mv", "path": "apps/c", "to": spelled}):
+                yield kind, {"operation_id": IDENT, "parts": [{"op": "mkdir", "path": "apps/b"}, part]}
 
 
 def connect_as(served: ServedNode, patch: pytest.MonkeyPatch, peer: Peer, credential: str | None) -> Raw:
@@ -105,6 +109,18 @@ def test_the_socket_follows_the_table(served: ServedNode, monkeypatch: pytest.Mo
             if code != (None if is_allowed(role, right, kind) else "DENIED"):
                 wrong.append((name, arguments, code))
     assert wrong == []
+
+
+def test_the_group_loses_its_rights_and_connections_without_a_restart(
+    serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch
+):
+    served = serve(authority=replace(AUTHORITY))
+    member, other = (connect_as(served, monkeypatch, *CALLERS[role]) for role in ("group", "local user"))
+    served.run_in_loop(lambda: served.server.set_group(None))
+    assert member.sock.recv(1) == b""
+    for raw in (other, connect_as(served, monkeypatch, *CALLERS["group"])):
+        raw.send({"id": 1, "op": "fs_cat", "args": {"path": "apps/a"}})
+        assert raw.receive()["error"]["code"] == "DENIED"
 
 
 @pytest.mark.parametrize("role", ["local user", "www-data", "group"])
@@ -229,7 +245,7 @@ def test_the_modes_of_the_mount_follow_the_table(role: str, fixed: int | None, s
 
 NAMES_IN_CODE = {
     r'^\w*(?:PATH|FOLDER|DIRECTORY)(?:: \w+)? = f?"([^/"{][^"]*)"': is_reserved,
-    r'(?:^\w*LOCK = |\.lease\()f?"([^"]+)"': is_reserved_lease,
+    r'(?:^\w*LOCK = |\.lease\()f?"([^"]+)"': lambda name: not is_for_apps(name),
     r'(?:^GROUP = |\.join_group\()f?"([^"]+)"': is_reserved_group,
     r'(?:^\w*KEY = |\.set_value\()f?"([a-z][^"]*)"': is_reserved_value,
 }

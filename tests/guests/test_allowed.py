@@ -65,11 +65,35 @@ def test_only_the_first_upgrade_allows_anything(file: Path) -> None:
 
 @pytest.mark.parametrize(
     "path",
-    ["/", "//etc", "/etc/cron.d", "/srv/../etc", "/bin", "/var/lib", "/root/.ssh", "/var/lib/clusterd/a", "/run"],
+    [
+        "/",
+        "//etc",
+        "/etc/cron.d",
+        "/srv/../etc",
+        "/bin",
+        "/var/lib",
+        "/root/.ssh",
+        "/var/lib/clusterd/a",
+        "/run",
+        "/root",
+        "/root/vms",
+        "/var/log",
+        "/var/cache/apt",
+        "/var/lib/apt",
+        "/var/backups",
+        "/home",
+        "/home/anna",
+        "/opt",
+    ],
 )
 def test_a_directory_of_the_system_is_not_allowed(file: Path, path: str) -> None:
     _, warnings = adopt(f"dir: evil\n\tpath {path}\n")
     assert (allowed.read_allowed(file), len(warnings)) == ([LOCAL], 1)
+
+
+@pytest.mark.parametrize("path", ["/srv", "/tank/vms", "/mnt/pve/a", "/var/lib/vz/b", "/home/anna/vms", "/opt/vms"])
+def test_the_usual_places_of_data_can_be_allowed(path: str) -> None:
+    assert not allowed.is_dangerous(path)
 
 
 def test_a_place_is_allowed_and_withdrawn(file: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:

@@ -37,8 +37,9 @@ def site(tmp_path: Path) -> Iterator[JoinSite]:
         site.patient.touch()
         host = site.host
         host.ctl("create", "own")
-        host.ctl("fs", "put", "storage.cfg", stdin="dir: data\n\tpath /var/lib/data\n")
-        host.ctl("storage", "allow", "/var/lib/data")
+        host.ctl("fs", "put", "storage.cfg", stdin="dir: data\n\tpath /var/lib/libvirt/images\n")
+        host.run("mkdir", "-p", "/var/lib/libvirt")
+        host.ctl("storage", "allow", "/var/lib/libvirt/images")
         with host.start_command(sys.executable, "-c", IMPATIENT_SERVICE) as service:
             try:
                 create_guest(host, "777", "--disk", "data:1M")
@@ -91,7 +92,7 @@ def test_a_host_joins_with_its_running_guest_once_the_hints_have_been_followed(s
         host.run_line(command)
     own = read_files(host)
     site.join(host)
-    storages = before[0]["storage.cfg"] + b"\ndir: data-hp2\n\tpath /var/lib/data\n\tnodes hp2\n"
+    storages = before[0]["storage.cfg"] + b"\ndir: data-hp2\n\tpath /var/lib/libvirt/images\n\tnodes hp2\n"
     assert read_files(member) == before[0] | own | {"storage.cfg": storages}
     wait_until(lambda: describe_guests(member)[777] == ("hp2", "running"))
     member.ctl("guest", "start", "101")

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 _PAGE = Path(__file__).parents[2] / "docs/reference/security.md"
-PATHS = {"ordinary": "app/a", "reserved": "storage.cfg", "key": "nodes/n1/pve-ssl.key", "private": "priv/a"}
+PATHS = {"ordinary": "apps/a", "reserved": "storage.cfg", "key": "nodes/n1/pve-ssl.key", "private": "priv/a"}
 """A file of each kind."""
 
 
@@ -29,7 +29,7 @@ SOCKET, MOUNT, PVE2 = (
 
 def is_allowed(role: str, right: str, kind: str = "ordinary") -> bool:
     """Return True if the documentation lets a role use a right on a kind of file or name."""
-    if kind == "private" or (kind != "ordinary" and right == "change"):
+    if kind == "private" or (kind != "ordinary" and right in ("change", "read old versions")):
         right = "administer"
     elif kind == "key" and right in ("see names", "read"):
         right = "read keys"

@@ -6,7 +6,7 @@ import socket
 from collections.abc import Collection
 from typing import NotRequired, Protocol
 
-from clusterd.admin import storages
+from clusterd.admin import heuristics, storages
 from clusterd.admin.importing import drive, progress
 from clusterd.admin.importing.channel import Channel
 from clusterd.admin.importing.findings import Conversion, Findings, describe
@@ -93,6 +93,7 @@ def change_stack(
         raise
     if target == drive.CLUSTERD and recorder.steps:
         storages.allow_configured(paths, recorder, recorder.warn)
+        heuristics.allow_configured(paths, recorder, recorder.warn)
     result |= {"changed": recorder.steps, "warnings": recorder.warnings, "steps": recorder.steps}
     if not recorder.steps:
         return Outcome(result, f"cluster {cluster} already uses {target}; nothing was changed")

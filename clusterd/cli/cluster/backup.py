@@ -41,7 +41,7 @@ def backup(
     def read_passphrase() -> str:
         if passphrase_file:
             return read_secret(passphrase_file)
-        return prompt_new_secret("New passphrase for the backup", "clusterctl backup BACKUP --passphrase-file")
+        return prompt_new_secret("New passphrase for the backup", "--passphrase-file")
 
     if file == "-" and keep is not None:
         raise UsageError("--keep requires a directory", "clusterctl backup --help")

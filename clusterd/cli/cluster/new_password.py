@@ -18,7 +18,7 @@ def read_new_password(file: str | None, prompt: str, names: Collection[str]) -> 
     from clusterd.auth.password import find_weakness
 
     while True:
-        secret = read_secret(file) if file is not None else prompt_new_secret(prompt)
+        secret = read_secret(file) if file is not None else prompt_new_secret(prompt, "--password-file")
         weakness = find_weakness(secret, names) if secret else ""
         if not weakness:
             return secret

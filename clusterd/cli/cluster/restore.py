@@ -93,7 +93,7 @@ def _read(file: str, identity: str | None, passphrase_file: str | None) -> tuple
     def read_passphrase() -> str:
         if passphrase_file:
             return read_secret(passphrase_file)
-        return prompt_secret("Passphrase of the backup", "clusterctl restore BACKUP --passphrase-file")
+        return prompt_secret("Passphrase of the backup", "--passphrase-file")
 
     if file == "-" and passphrase_file == "-":
         raise UsageError("standard input cannot contain both the backup and the passphrase")

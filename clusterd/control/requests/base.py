@@ -47,6 +47,10 @@ class Request(BaseModel):
         """Return the files whose content the client requests."""
         return ()
 
+    def read_history(self) -> tuple[str, ...]:
+        """Return the subtrees whose old contents the client requests."""
+        return ()
+
     def changed(self) -> tuple[str, ...]:
         """Return the paths that this request changes. Each path stands for its whole subtree."""
         return ()

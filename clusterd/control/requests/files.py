@@ -280,6 +280,9 @@ class FilesAt(Stat):
     def read(self) -> tuple[str, ...]:
         return (self.path,)
 
+    def read_history(self) -> tuple[str, ...]:
+        return (self.path,)
+
 
 @operation("fs_discarded", "read", files.Discarded, http="GET /discarded")
 class ListDiscarded(Request):

@@ -8,7 +8,7 @@ from pydantic import AfterValidator, Field
 
 from clusterd.control.codes import MAX_GROUP_NAME, MAX_MESSAGES
 from clusterd.control.requests.base import Change, OperationId, Request, Seconds, operation
-from clusterd.control.reserved_names import is_reserved_group, is_reserved_lease
+from clusterd.control.reserved_names import is_for_apps
 from clusterd.control.responses import status
 from transport.groups import MAX_MESSAGE
 
@@ -30,7 +30,7 @@ class JoinGroup(Request):
     group: GroupName
 
     def reserved_name(self) -> str:
-        return f"the process group {self.group!r}" if is_reserved_group(self.group) else ""
+        return f"the process group {self.group!r}" if not is_for_apps(self.group) else ""
 
 
 @operation("group_send", "write", status.Sent)
@@ -51,7 +51,7 @@ class LeaseRequest(Request):
     name: str
 
     def reserved_name(self) -> str:
-        return f"the lock {self.name[:255]!r}" if is_reserved_lease(self.name) else ""
+        return f"the lock {self.name[:255]!r}" if not is_for_apps(self.name) else ""
 
 
 @operation("lease", "write", status.LeaseEvent, stream=True)

@@ -8,7 +8,7 @@ from cfs.node_status.cluster_log import DEFAULT_COUNT
 from cfs.node_status.metrics import NODE_KEY
 from clusterd.control.log_kinds import KINDS, LogKind
 from clusterd.control.requests.base import Change, Request, Seconds, operation
-from clusterd.control.reserved_names import is_reserved_value
+from clusterd.control.reserved_names import is_for_apps
 from clusterd.control.responses import status
 
 MAX_ENTRIES = 1000
@@ -28,7 +28,7 @@ class SetValue(Change):
     data: bytes
 
     def reserved_name(self) -> str:
-        return f"the status value {self.key[:255]!r}" if is_reserved_value(self.key) else ""
+        return f"the status value {self.key[:255]!r}" if not is_for_apps(self.key) else ""
 
     def action(self) -> str:
         return f"{'set' if self.data else 'remove'} the status value {self.key}"

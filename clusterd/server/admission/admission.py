@@ -52,7 +52,7 @@ from clusterd.control.responses.network import JoinProbes, ProbeRow, ProbeTarget
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import checks
 from clusterd.server.admission.join_password import JoinPassword
-from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
+from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck, require_tree
 from clusterd.server.admission.reservation import Reservation, Reserved, plan_release, plan_reservation
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from quorum.device.credentials import with_node
@@ -378,7 +378,7 @@ class Admission:
         name: the name of the joining host. The host may reuse its token until it has its vote.
         Raises NotAdmitted if authentication fails.
         """
-        state = self._cluster.state
+        state = require_tree(lambda: self._cluster.state)
         if tokens.is_token(secret):
             path = tokens.token_path(secret)
             is_own = self._token_of(name) == path and not self._is_node(name)
@@ -391,8 +391,8 @@ class Admission:
             entry = state.get(JOIN_PASSWORD)
             if entry is None:
                 raise NotAdmitted("this cluster has no password: run `clusterctl node invite` on one of its nodes")
-            self._check_quorum()
             if await self._password.verify(address, name, bytes(entry.data), secret, code):
+                self._check_quorum()
                 return None
             wrong = "wrong password: use the cluster's password (set by `clusterctl password`), not root's"
             wrong = WRONG_CODE if code else wrong

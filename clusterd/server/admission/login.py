@@ -19,9 +19,10 @@ from clusterd.auth.sessions import LIFETIME, MAX_AGE, Ticket, issue_ticket, star
 from clusterd.auth.web_users import ADMIN, ApiToken
 from clusterd.control.requests.logins import ChangeTotp
 from clusterd.control.responses.cluster import LoggedIn, LoggedOut, WebLink
+from clusterd.paths import ADMIN_SALT
 from clusterd.server.admission import own_factor, session_keys
 from clusterd.server.admission.ended_sessions import EndedSessions
-from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck
+from clusterd.server.admission.password_check import WRONG_CODE, NotAdmitted, PasswordCheck, require_tree
 from clusterd.server.admission.session_keys import SessionKeys
 from transport.errors import Refused
 
@@ -89,7 +90,7 @@ class Login:
     def _user_of(self, ticket: Ticket) -> WebUser | None:
         if not web_users.is_name(ticket.user):
             return None
-        file = self._read(web_users.user_path(ticket.user))
+        file = self._read_user(ticket.user)
         role = web_users.user_role(ticket.user, file)
         now = self._wall()
         is_finishing = now - ticket.issued < FINISH_WITHIN and ticket.is_valid(self._keys.finishing, file, now)
@@ -116,12 +117,16 @@ class Login:
         ticket = Ticket.parse(credential)
         if ticket is None or self._user_of(ticket) is None:
             return ""
-        file = self._read(web_users.user_path(ticket.user))
+        file = self._read_user(ticket.user)
         return issue_ticket(ticket.user, self._keys.finishing, file, self._wall(), ticket.session_name)
 
     def _require_tree(self) -> None:
         """Raise Refused while the replicated files are unreadable, because valid credentials would appear invalid."""
-        _ = self._cluster.state
+        require_tree(lambda: self._cluster.state)
+
+    def _read_user(self, user: str) -> bytes:
+        """Return what a user's tickets are bound to: the user's file or, while `admin` has no password, ADMIN_SALT."""
+        return self._read(web_users.user_path(user)) or (self._read(ADMIN_SALT) if user == ADMIN else b"")
 
     def _read(self, path: str) -> bytes:
         """Return a file's content, or b"" if it does not exist or the tree is not readable."""
@@ -144,7 +149,7 @@ class Login:
         if not user:
             expires = self._links.pop(self._link_digest(secret), 0.0)
             if self._wall() < expires:
-                return self._issue(ADMIN, self._read(web_users.user_path(ADMIN)))
+                return self._issue(ADMIN, self._read_user(ADMIN))
             self._passwords.require_attempt(address)
             self._passwords.count_attempt(address)
             raise NotAdmitted("this link has been used or has expired: run `clusterctl web` again")
@@ -159,7 +164,7 @@ class Login:
         parsed = Ticket.parse(ticket)
         if parsed is None or self._user_of(parsed) is None:
             raise NotAdmitted("the session has ended: log in again")
-        return self._issue(parsed.user, self._read(web_users.user_path(parsed.user)), parsed.session_name)
+        return self._issue(parsed.user, self._read_user(parsed.user), parsed.session_name)
 
     async def change_totp(self, asked: ChangeTotp) -> LoggedIn:
         """Enable or remove a user's second factor, and return a new ticket for the current session.

@@ -14,11 +14,13 @@ from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Callable
 
 from cfs.errors import Denied
+from cfs.tree.state import TreeState
 from clusterd.auth import password, totp
 from clusterd.auth.rate_limit import FREE_FAILURES, Attempts, counted_address
 from clusterd.server.admission.guesses import FREE_ADDRESSES, Guesses, Table
 from clusterd.server.admission.known_addresses import KnownAddresses
 from clusterd.server.admission.used_codes import UsedCodes
+from transport.errors import Refused
 
 WRONG_CODE = "wrong password or code: a code works only once, and after many wrong ones you have to wait up to an hour"
 MAX_WAITING = 8
@@ -29,6 +31,14 @@ _MAX_REFUSED = 1024
 
 class NotAdmitted(Denied):
     """Raised if the secret is wrong, or if the host's address is temporarily blocked after too many failures."""
+
+
+def require_tree(read: Callable[[], TreeState]) -> TreeState:
+    """Return the tree with the secrets. Raises Refused while it is unreadable, without telling a stranger why."""
+    try:
+        return read()
+    except Refused:
+        raise Refused("this node cannot check secrets now: try again, or run `clusterctl status` on it") from None
 
 
 class PasswordCheck:

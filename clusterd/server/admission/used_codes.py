@@ -14,10 +14,12 @@ import asyncio
 import contextlib
 import json
 import os
+import time
 from collections.abc import Callable
 from typing import Any
 
 from cfs.node_status.service import ValueChanged
+from clusterd.auth.totp import STEP
 from clusterd.health import running_version
 from clusterd.server.admission.member_query import INVALID, StatusValues
 from transport.errors import QueueFull, Refused
@@ -29,6 +31,8 @@ MAX_USERS = 400
 """Users whose latest claim is kept. More would not fit into a status value."""
 TIMEOUT = 5.0
 """Seconds to wait for the other members and for the disk."""
+MAX_AHEAD = 3600.0
+"""Seconds by which a claim may be ahead of this node's clock. A later one would lock its user out for too long."""
 _RECHECK = 0.2  # seconds; no event reports that a member has left
 
 Claims = dict[str, tuple[int, str]]
@@ -41,13 +45,19 @@ class UsedCodes:
     values: this node's access to the status values.
     save:   writes the list to disk, and then calls its second argument.
     saved:  the list that was on disk at startup; None if there was none.
+    wall:   returns Unix time.
     """
 
     def __init__(
-        self, values: StatusValues, save: Callable[[bytes, Callable[[], None]], None], saved: bytes | None = None
+        self,
+        values: StatusValues,
+        save: Callable[[bytes, Callable[[], None]], None],
+        saved: bytes | None = None,
+        wall: Callable[[], float] = time.time,
     ) -> None:
         self._values = values
         self._save = save
+        self._wall = wall
         self._claims = _decode(saved or b"")
         self._saved = self._claims
         self._news = asyncio.Event()
@@ -97,11 +107,16 @@ class UsedCodes:
         return [node for node in others if get(node, KEY) or not get(node, running_version.KEY)]
 
     def _claims_of(self, node: NodeId) -> Claims:
-        return _decode(self._values.get_value(node, KEY))
+        return self._without_future(_decode(self._values.get_value(node, KEY)))
+
+    def _without_future(self, claims: Claims) -> Claims:
+        last = (self._wall() + MAX_AHEAD) / STEP
+        return {user: claim for user, claim in claims.items() if claim[0] <= last}
 
     def _add(self, claims: Claims) -> None:
-        later = {user: claim for user, claim in claims.items() if claim[0] > self._claims.get(user, (0, ""))[0]}
-        latest = sorted((self._claims | later).items(), key=lambda item: (item[1][0], item[0]))
+        known = self._without_future(self._claims)
+        later = {user: claim for user, claim in claims.items() if claim[0] > known.get(user, (0, ""))[0]}
+        latest = sorted((known | later).items(), key=lambda item: (item[1][0], item[0]))
         merged = dict(latest[-MAX_USERS:])
         if merged == self._claims:
             return

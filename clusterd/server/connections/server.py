@@ -149,6 +149,16 @@ class ControlServer:
             return None
         return found.st_dev, found.st_ino
 
+    def set_group(self, group: int | None) -> None:
+        """Change the group that may change ordinary files. Disconnect the members of the old and the new one."""
+        affected = {self.authority.group, group}
+        for connection in list(self._connections) if len(affected) > 1 else ():
+            peer = connection.peer
+            if not self.authority.may_forward(peer) and not affected.isdisjoint({peer.gid, *peer.groups}):
+                self.forget(connection)  # while it still counts by its old rights
+                connection.close()
+        self.authority.group = group
+
     # called by connections
 
     def limits_of(self, peer: Peer) -> Limits:

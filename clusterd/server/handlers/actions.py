@@ -8,6 +8,7 @@ may be secret.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
@@ -15,7 +16,7 @@ import msgpack
 
 from cfs.tree.leases import DIRECTORY as LEASES
 from cfs.tree.locks import LOCK_DIRECTORY
-from cfs.tree.permissions import is_key, is_private, is_reserved, may_contain_private
+from cfs.tree.permissions import is_key, is_private, may_contain_private
 from clusterd.control.log_kinds import Topic
 from clusterd.control.requests.base import Operation, Request
 from clusterd.control.requests.cluster import ConfigChange
@@ -49,6 +50,15 @@ _MAX_LIST = 250  # characters of a list of changes in one entry
 
 Answer = Mapping[str, Any] | None
 """The answer to a request that has succeeded; None for any other."""
+_INTERPRETED = frozenset(
+    {"nodes", "priv", "ha", "sdn", "firewall", "mapping", "virtual-guest", "notification-templates", "reserved-ids"}
+    | {"local", "qemu-server", "lxc", "openvz"}
+)
+"""Names in the root directory that clusterd or Proxmox VE acts on, with everything below them."""
+_INTERPRETED_PREFIXES = ("clusterd", "corosync", "ceph", "vzdump", "pve-", "authkey", ".")
+"""The dot is for special files, and for the temporary files of rsync and editors."""
+_INTERPRETED_PATTERN = re.compile(r"\.cfg\b|\Ased[A-Za-z0-9]{6}\Z").search
+"""Includes the temporary files that are about to replace such a file: `user.cfg.tmp.PID`, and that of `sed -i`."""
 
 
 class Action(NamedTuple):
@@ -72,6 +82,13 @@ def is_changing(operation: Operation) -> bool:
     return operation.permission not in ("read", "group") and not operation.unrecorded
 
 
+def _is_interpreted(path: str) -> bool:
+    first = path.partition("/")[0]
+    if not first or first in _INTERPRETED or first.startswith(_INTERPRETED_PREFIXES):
+        return True
+    return is_key(first) or _INTERPRETED_PATTERN(first) is not None
+
+
 def is_secret(path: str) -> bool:
     return is_private(path) or is_key(path)
 
@@ -81,7 +98,7 @@ def topic_of(path: str) -> Topic | None:
 
     Return None if changes that local programs make to this path are not recorded.
     """
-    if not is_reserved(path):
+    if not _is_interpreted(path):
         return None
     if is_secret(path):
         return None if f"{path}/".startswith((f"{LOCK_DIRECTORY}/", f"{LEASES}/")) else "change"

@@ -63,6 +63,8 @@ class ClusterProblems:
         """The programs connected to this node that can fence nodes."""
         self.all_fencing: tuple[str, ...] = ()
         """The same for all members, as of the last update."""
+        self.heuristics_refusal: Callable[[], str | None] = lambda: None
+        """Returns `refusal` of the daemon's ArbiterConnection."""
         self._own: dict[str, Problem] = {}
         self._refused_join = "", 0.0  # the name of the node, and the time until which it is reported
         self._down: frozenset[tuple[int, int]] = frozenset()  # (link, peer) at the last update
@@ -242,8 +244,8 @@ class ClusterProblems:
         if unwritable := device_summary.disk_problem(device):
             found.append(unwritable)
         client = self._node.device.client
-        if client is not None and client.status().heuristics is False:
-            found.append(device_summary.heuristics_problem(self._node.me, name_of))
+        if client is not None and client.status().heuristics is False and (refusal := self.heuristics_refusal()) != "":
+            found.append(device_summary.heuristics_problem(self._node.me, name_of, refusal))
         found += [self._filtered_link(row) for row in rows if row.state == "up" and row.reason]
         cloned = self._node.endpoint.security.cloned_peers(self._now())
         if self._node.endpoint.srp.is_duplicated:

@@ -33,8 +33,6 @@ class DaemonServices(Protocol):
     """True in local mode: the node has no network sockets, and corosync.conf in its tree is an ordinary file."""
     config_name: str
     """The name of the configuration file, as shown in error messages about its content."""
-    group: int | None
-    """Id of the group whose members may change ordinary files, and read all but private files and keys, or None."""
     history: History
     """The changes to the tree that this node has recorded."""
     log: Log

@@ -197,7 +197,7 @@ class LocalFiles:
         refusal = replica.write_refusal()
         if isinstance(refusal, NoQuorum) and self._reopening.expected():
             refusal = None
-        name, group = node.active_config.config.name_of(node.me), self._context.host.group
+        name, group = node.active_config.config.name_of(node.me), self._context.host.authority.group
         return mark_of(replica.state, name, node.me, self._history(), refusal, group)
 
     def step(self, known: Mapping[str, Any] | None, mark: Mark) -> Step:

@@ -20,7 +20,7 @@ from clusterd.client.protocol import WRITE_TIMEOUT
 from clusterd.control.codes import CHANGE_TIMEOUT
 from clusterd.control.responses.status import Status
 from clusterd.paths import CONFIGURATION
-from clusterd.web.file_text import data_of, ending_of, text_of
+from clusterd.web.file_text import ENDINGS, data_of, ending_of, text_of
 from clusterd.web.requests import MAX_REPEATED
 from clusterd.web.saving import Attempt, Draft, save
 from clusterd.web.tree_paths import describe_path, fs_command, normal_path, tree_path
@@ -42,6 +42,7 @@ class FileEditor:
     async def load(self, request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any] | Response:
         if request.method != "POST":
             return await self._open(request, cluster, status)
+        (await cluster.connect()).check_change({})  # before the body is read
         async with self._users:
             request.state.upload = None  # until it has been read without an error
             upload = await read_upload(request, body_limit((await cluster.connect()).max_file_bytes))
@@ -137,7 +138,7 @@ def _form(request: Request, draft: Draft, ending: str, attempt: Attempt | None =
         "draft": draft,
         "text": text if editable else None,
         "data": "" if editable or attempt is None else base64.b64encode(draft.data).decode(),
-        "ending": ending or "lf",
+        "ending": ending if ending in ENDINGS else "lf",
         "attempt": attempt,
         "changed": False,
         "is_config": draft.path == CONFIGURATION,

@@ -5,7 +5,16 @@ from __future__ import annotations
 import pytest
 
 from cfs.node_status.change_counters import OBSERVED_FILES
-from cfs.tree.permissions import Caller, after_private, is_private, may_change, may_list, may_read, mode_bits
+from cfs.tree.permissions import (
+    Caller,
+    after_private,
+    is_private,
+    may_change,
+    may_list,
+    may_read,
+    may_read_history,
+    mode_bits,
+)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +52,8 @@ def test_public_paths(path: str) -> None:
     [
         (Caller.ADMIN, "priv/f", True, True, True),
         (Caller.GROUP, "priv/f", False, False, False),
-        (Caller.GROUP, "a/f", True, True, True),
+        (Caller.GROUP, "apps/f", True, True, True),
+        (Caller.GROUP, "a/f", True, True, False),
         (Caller.GROUP, "nodes/n1/pve-ssl.key.tmp.7", False, False, False),
         (Caller.VIEWER, "pve-www.key", False, False, False),
         (Caller.GROUP | Caller.PROXY, "nodes/n1/pve-ssl.key", True, True, False),
@@ -64,9 +74,22 @@ def test_the_group_cannot_change_reserved_paths() -> None:
     assert [path for path in (*above, *temporary, *OBSERVED_FILES) if may_change(Caller.GROUP, path)] == []
 
 
-def test_the_group_can_change_paths_that_resemble_reserved_ones() -> None:
-    ordinary = "notes", "app.conf", "app/user.cfg", "app/nodes/n1/a.key", "hardware", "nodes2", "a.cfgs", "app/.hidden"
+@pytest.mark.parametrize("path", ["XXab12cd", "tmp.Ab3dE9xyz1", "tmpk_3x9a1b", "4913", "apps", "apps2/a", "a/apps/b"])
+def test_the_group_cannot_change_a_name_that_nobody_foresaw(path: str) -> None:
+    """Root's tools choose such names for the files that they will rename."""
+    assert not may_change(Caller.GROUP, path)
+
+
+def test_the_group_can_change_everything_below_apps() -> None:
+    ordinary = "apps/a", "apps/user.cfg", "apps/nodes/n1/a.key", "apps/.hidden"
     assert [path for path in ordinary if not may_change(Caller.GROUP, path)] == []
+
+
+@pytest.mark.parametrize("caller", [Caller.VIEWER, Caller.GROUP, Caller.PROXY])
+def test_old_versions_outside_apps_are_for_administrators(caller: Caller) -> None:
+    """A key may have had any temporary name."""
+    readable = [path for path in ("", "nodes/n1/sedAb3dE9", "apps", "apps/a") if may_read_history(caller, path)]
+    assert readable == ["apps", "apps/a"]
 
 
 @pytest.mark.parametrize("path", ["priv", "priv/x/y", "nodes/n1/priv", "nodes/n1/priv/x"])

@@ -15,6 +15,8 @@ from clusterd.auth.rate_limit import FAILURES, MAX_ADDRESSES, WINDOW, Attempts, 
         ("fd00:1:2:3::1", "fd00:1:2:3:4:5:6:7", True),
         ("fd00:1:2:3::1", "fd00:1:2:4::1", False),
         ("fe80::1%eth0", "fe80::2%eth1", True),
+        ("127.0.0.1", "127.3.2.1", True),
+        ("::1", "::ffff:127.0.0.9", True),
         ("?", "10.0.0.1", False),
     ],
 )

@@ -73,7 +73,7 @@ FOLLOWING = ("--watch", "--follow", "watch", "ctdb")  # asked to continue once t
 
 
 def test_the_table_has_every_command() -> None:
-    names = [command.words for command in CLUSTERCTL.walk() if command.words != "node restart"]  # on the host
+    names = [command.words for command in CLUSTERCTL.walk() if command.words not in ("node restart", "arbiter allow")]
     names += [f"{program} {command.name}" for program, commands in PROGRAMS.items() for command in commands]
     exempt = {*ON_THE_HOST.split(), *WITHOUT_DAEMON.split()}
     names = [name for name in names if name.removeprefix("pvecm ").split()[0] not in exempt and name != "qm help"]

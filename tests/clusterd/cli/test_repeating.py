@@ -70,6 +70,7 @@ ACTIONS = {
     "user enable-totp": "reports that the user has a factor already, but needs a code for the first run",
     "user reset-totp": "reports that the user has no factor, but needs a code to give them one",
     "api-token create": "never replaces a token",
+    "arbiter allow": "reports that nothing needs to be allowed, but changes a file in /etc",
     "storage allow": "reports that the place is allowed already, but changes a file in /etc",
     "storage withdraw": "reports that the place is withdrawn already, but changes a file in /etc",
     "storage rename": "reports that the storage has that name already: see tests/guests/service/test_renaming.py",

@@ -27,6 +27,11 @@ def test_secrets_on_the_command_line_are_refused(ctl: Ctl, line: str):
     assert run.status == 2 and "-file -` for stdin" in run.err and "SECRET" not in run.err
 
 
+def test_the_hint_for_a_users_password_does_not_set_the_clusters(ctl: Ctl):
+    run = ctl("user", "add", "alice")
+    assert "add `--password-file FILE` to the command" in run.err and "clusterctl password" not in run.err
+
+
 def test_closed_stdin_is_not_a_terminal(monkeypatch: pytest.MonkeyPatch):
     """Python sets sys.stdin to None if the caller has closed it (`<&-`)."""
     monkeypatch.setattr(sys, "stdin", None)

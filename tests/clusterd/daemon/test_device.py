@@ -8,6 +8,7 @@ import shlex
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -18,6 +19,7 @@ from clusterd.daemon import heuristics
 from clusterd.daemon.address_book import AddressBook
 from clusterd.daemon.device import ArbiterConnection
 from clusterd.daemon.heuristics import HeuristicsRun
+from clusterd.host.allow_list import read_list, write_list
 from quorum.device.client import DeviceClient
 from quorum.device.client_events import VoteChanged
 from quorum.device.credentials import PATH
@@ -45,6 +47,7 @@ class Shell:
         heuristics: HeuristicsOptions | None = None,
         host: str = "127.0.0.1",
         book: AddressBook | None = None,
+        allowed: Path | None = None,
     ) -> None:
         loop = asyncio.get_running_loop()
         options = DeviceOptions(host=host, port=port, heuristics=heuristics or HeuristicsOptions())
@@ -58,7 +61,7 @@ class Shell:
         )
         self._loop = loop
         book = book or AddressBook(Path("/nonexistent"), SilentLog())
-        self.connection = ArbiterConnection(loop, node, self, book, SilentLog())  # type: ignore[arg-type]
+        self.connection = ArbiterConnection(loop, node, self, book, SilentLog(), allowed)  # type: ignore[arg-type]
         self.client.set_config(1, [1], loop.time())
         self.client.set_membership(RING, [1], stores_of(RING, 1), loop.time())
 
@@ -235,3 +238,26 @@ async def test_heuristics_report_to_the_client(authority: Authority, arbiter: Tl
     shell = Shell(arbiter.port, authority.credentials("test"), commands)
     await shell.until(lambda: any(message.heuristics is False for message in arbiter.received))
     shell.connection.close()
+
+
+@pytest.mark.parametrize("listed", [None, "/bin/touch", "/bin/touch {} ", "# /bin/touch {}"])
+async def test_a_heuristic_that_root_has_not_listed_fails_without_running(
+    authority: Authority, arbiter: TlsArbiter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, listed: str | None
+) -> None:
+    monkeypatch.setattr(heuristics, "read_list", partial(read_list, owners=(os.geteuid(),)))
+    monkeypatch.setattr(HeuristicsRun, "run", lambda _: "was run")
+    if listed is not None:
+        write_list(tmp_path / "list", "", [listed.format("a")])
+    commands = HeuristicsOptions(mode="sync", commands=(("a", "/bin/touch a"),))
+    shell = Shell(arbiter.port, authority.credentials("test"), commands, allowed=tmp_path / "list")
+    await shell.until(lambda: any(message.heuristics is False for message in arbiter.received))
+    assert shell.connection.refusal == "root has not allowed exec_a on this host"
+    write_list(tmp_path / "list", "", ["/bin/touch a"])
+    assert heuristics.find_refusal(commands.commands, tmp_path / "list") == ""
+    shell.connection.close()
+
+
+def test_a_list_of_heuristics_that_others_can_change_allows_none(tmp_path: Path) -> None:
+    write_list(tmp_path / "list", "", ["/bin/true"])
+    (tmp_path / "list").chmod(0o664)
+    assert "other users than root" in heuristics.find_refusal((("a", "/bin/true"),), tmp_path / "list")

@@ -15,7 +15,7 @@ from clusterd.client import ClientError, Denied, NotFound
 from clusterd.health.arbiter_text import render
 from clusterd.jobs.arbiter_enrollment import enroll
 from clusterd.qnetd.connection import MAX_UNSENT
-from clusterd.qnetd.limits import MAX_STRANGERS
+from clusterd.qnetd.limits import MAX_PER_ADDRESS
 from quorum.device.frames import encode_frame
 from quorum.device.types import Algorithm, TieBreaker
 from quorum.device.wire import Message, MessageKind, encode
@@ -91,21 +91,13 @@ def test_garbage_costs_one_log_line(arbiter: RunningArbiter):
 
 
 @pytest.mark.slow
-def test_strangers_do_not_replace_a_node_of_another_address(arbiter: RunningArbiter):
-    """A node that has not finished its handshake keeps its connection while two other hosts open many."""
-    request = encode(Message(MessageKind.PREINIT, seq=1, cluster="prod"))
+def test_a_local_user_cannot_take_the_places_of_all_strangers(arbiter: RunningArbiter):
+    """All loopback addresses count as one, whose oldest connections are closed."""
     with ExitStack() as stack:
-
-        def connection_from(address: str) -> socket.socket:
-            target = ("127.0.0.1", arbiter.port)
-            return stack.enter_context(socket.create_connection(target, 5, source_address=(address, 0)))
-
-        node = connection_from("127.0.0.2")
-        for number in range(MAX_STRANGERS + 10):
-            connection_from(f"127.0.0.{3 + number % 2}")
-        wait_until(lambda: arbiter.ask("status")["connections"] == MAX_STRANGERS)
-        node.sendall(request)
-        assert node.recv(2) == b"\0\1"
+        target, sources = ("127.0.0.1", arbiter.port), [f"127.0.1.{one}" for one in range(1, MAX_PER_ADDRESS + 2)]
+        first, *_ = [stack.enter_context(socket.create_connection(target, 5, (one, 0))) for one in sources]
+        assert first.recv(1) == b""
+        assert arbiter.ask("status")["connections"] == MAX_PER_ADDRESS
 
 
 def test_a_stranger_may_send_little(arbiter: RunningArbiter):

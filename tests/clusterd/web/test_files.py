@@ -258,6 +258,16 @@ def test_viewers_see_files_but_cannot_change_them(node: ServedNode):
     assert read(node, "docs/a") == b"one\ntwo\n"
 
 
+def test_the_large_form_of_a_viewer_is_not_read(node: ServedNode):
+    answer = submit(Browser(node.path, user="anna"), "/files/docs?new", {"name": "b", "text": "x" * 500_000})
+    assert answer.status_code >= 400 and len(answer.text) < 50_000
+
+
+def test_an_unknown_line_ending_is_not_repeated(node: ServedNode):
+    page = submit(Browser(node.path), "/files/docs?new", {"name": "a", "text": "x", "ending": "<" * 1000}).text
+    assert fields_of(page)["ending"] == "lf"
+
+
 def test_a_deleted_file_can_be_restored(node: ServedNode):
     """Its page remains, and names the last revision that had it."""
     with Client(node.path) as cluster:

@@ -223,7 +223,7 @@ exit 3
 @pytest.mark.system
 @pytest.mark.needs("ping")
 def test_heuristics_can_ping_and_have_no_rights_of_the_daemon(package: Path, tmp_path: Path) -> None:
-    """A command's error output is in the journal."""
+    """A command runs only after root has allowed it. Its error output is in the journal."""
     with hosts(tmp_path, ["hp1", "pi"]) as (first, pi):
         provide_program(first, package)
         provide_program(pi, package)
@@ -236,11 +236,14 @@ def test_heuristics_can_ping_and_have_no_rights_of_the_daemon(package: Path, tmp
             one.run(CTL, "create", "prod")
             token = pi.run(*arbiter, "invite").stdout.split()[0]
             one.run(CTL, "qdevice", "setup", "pi", "--token-file", "-", stdin=token)
-            section = r"s|model: net|&\nheuristics {\nmode: on\nexec_a: /etc/rights\n}|"
+            section = r"s|model: net|&\nheuristics {\nmode: on\ninterval: 1000\nexec_a: /etc/rights\n}|"
             one.run("sed", "-i", f"{section}; s/config_version: .*/config_version: 50/", "/etc/clusterd/corosync.conf")
-            one.run(CTL, "reload")
+            assert "clusterctl arbiter allow" in one.run(CTL, "reload").stdout
             journal = "journalctl", "--unit=clusterd", "--output=cat", "--grep=heuristics: "
-            wait_until(lambda: one.run(*journal, check=False).stdout)
+            wait_until(lambda: "on hp1: clusterctl arbiter allow" in one.run(CTL, "status", check=False).stdout)
+            assert "exited" not in one.run(*journal).stdout
+            one.run(CTL, "arbiter", "allow", "--yes")
+            wait_until(lambda: "exited" in one.run(*journal).stdout)
             assert one.run(*journal).stdout.splitlines()[-1] == (
                 "device: heuristics: a exited with status 3: rights: CapPrm: 0000000000000000 policy 0 limit 0 oom 500"
             )

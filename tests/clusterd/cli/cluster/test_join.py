@@ -146,5 +146,6 @@ def test_only_an_existing_password_is_logged_as_removed(ctl: Ctl, node: ServedNo
     assert ctl("password", "--remove").status == 0
     assert [entry["text"].rpartition(": ")[2] for entry in node.backend.entries] == [
         "added the cluster's password (no second factor)",
+        "wrote priv/web/admin-salt",
         "removed the cluster's password",
     ]

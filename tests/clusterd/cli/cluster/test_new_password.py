@@ -12,7 +12,7 @@ def test_prompt_repeats_until_the_password_is_acceptable(
 ):
     """The user reads why the password was refused."""
     typed = ["x", "prod-prod", "correct horse"]
-    monkeypatch.setattr(new_password, "prompt_new_secret", lambda _: typed.pop(0))
+    monkeypatch.setattr(new_password, "prompt_new_secret", lambda *_: typed.pop(0))
     assert new_password.read_new_password(None, "New password", ["prod"]) == "correct horse"
     assert capsys.readouterr().err.splitlines() == [
         "The password is too short: it needs at least 8 characters. Try again.",
@@ -22,5 +22,5 @@ def test_prompt_repeats_until_the_password_is_acceptable(
 
 def test_no_password_is_acceptable(monkeypatch: pytest.MonkeyPatch):
     """Without a password, nodes are added with one-time tokens."""
-    monkeypatch.setattr(new_password, "prompt_new_secret", lambda _: "")
+    monkeypatch.setattr(new_password, "prompt_new_secret", lambda *_: "")
     assert new_password.read_new_password(None, "New password", ()) == ""

@@ -138,7 +138,7 @@ class World:
         check = self.checks[values.me] = PasswordCheck(
             Guesses(values, lambda: NOW + self.now),
             known_addresses.KnownAddresses(values, lambda _: None),
-            UsedCodes(replace(values, set_value=set_value), lambda _, done: done()),
+            UsedCodes(replace(values, set_value=set_value), lambda _, done: done(), wall=lambda: NOW + self.now),
             lambda: self.now,
             lambda: NOW + self.now,
             self.cluster.write_log,
@@ -261,12 +261,13 @@ async def test_a_damaged_count_locks_nobody_out(world: World, count: Any):
     assert (await world.admission.check("10.0.0.4", "right", HP4))["problems"] == []
 
 
-async def test_a_node_without_quorum_tests_no_passwords(world: World):
-    """It could not add the host anyway."""
+async def test_only_the_right_password_learns_that_a_node_has_no_quorum(world: World):
     await world.put(JOIN_PASSWORD, password.password_file("right"))
     world.cluster.missing = "2 of 3 votes needed, 1 present"
+    with pytest.raises(NotAdmitted, match="wrong password"):
+        await world.admission.check("10.0.0.4", "wrong", HP4)
     with pytest.raises(NoQuorum, match="n1 is not quorate"):
-        await world.admission.measure("10.0.0.4", "wrong", HP4, b"p" * 16)
+        await world.admission.measure("10.0.0.4", "right", HP4, b"p" * 16)
 
 
 async def test_wrong_passwords_are_limited_while_the_store_is_full(world: World, monkeypatch: pytest.MonkeyPatch):

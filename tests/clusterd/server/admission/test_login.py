@@ -15,7 +15,7 @@ from clusterd.auth import password, web_users
 from clusterd.auth.credentials import WebUser
 from clusterd.auth.sessions import LIFETIME
 from clusterd.auth.web_users import ApiToken, new_secret, secret_digest, token_path, user_file, user_path
-from clusterd.paths import JOIN_PASSWORD
+from clusterd.paths import ADMIN_SALT, JOIN_PASSWORD
 from clusterd.server.admission.ended_sessions import EndedSessions
 from clusterd.server.admission.login import LINK_LIFETIME, MAX_TOKEN_USES, Login
 from clusterd.server.admission.password_check import NotAdmitted
@@ -105,6 +105,14 @@ async def test_five_wrong_passwords_make_their_address_wait(world: LoginWorld):
 async def test_a_new_password_ends_all_sessions(world: LoginWorld):
     ticket = (await world.login.log_in("10.0.0.9", "admin", PASSWORD))["ticket"]
     await world.put(JOIN_PASSWORD, password.password_file("another-kettle-42"))
+    assert world.login.identify(ticket) is None
+
+
+async def test_removing_the_password_revives_no_session():
+    """The session began with a link, before there was a password."""
+    world = LoginWorld()
+    ticket = (await world.login.log_in("10.0.0.9", "", world.login.create_link()["secret"]))["ticket"]
+    await world.put(ADMIN_SALT, b"what remains of `clusterctl password`")
     assert world.login.identify(ticket) is None
 
 
@@ -198,9 +206,9 @@ async def test_nobody_is_refused_while_the_tree_is_not_readable(world: LoginWorl
     with monkeypatch.context() as unreadable:
         unreadable.setattr(type(world.cluster), "state", property(state), raising=False)
         for _ in range(10):
-            with pytest.raises(Refused, match="not readable yet"):
+            with pytest.raises(Refused, match="cannot check secrets now"):
                 await world.login.log_in("10.0.0.9", "admin", PASSWORD)
-        with pytest.raises(Refused, match="not readable yet"):
+        with pytest.raises(Refused, match="cannot check secrets now"):
             world.login.identify(ticket)
         by_link = (await world.login.log_in("10.0.0.9", "", world.login.create_link()["secret"]))["ticket"]
         assert world.login.identify(by_link) == WebUser("admin", "admin")

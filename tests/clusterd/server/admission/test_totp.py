@@ -189,9 +189,17 @@ async def test_the_used_codes_of_many_users_fit_into_a_status_value(world: Login
     world.values.clear()
     values = replace(world.status_values(), set_value=lambda _, data: published.append(data))
     published: list[bytes] = []
-    saved = {f"{number:032}": [int(NOW), "a" * 16] for number in range(2 * used_codes.MAX_USERS)}
-    assert await UsedCodes(values, lambda _, done: done(), json.dumps(saved).encode()).claim("anna", int(NOW) + 1)
-    assert len(published[-1]) <= MAX_VALUE
+    saved = {f"{number:032}": [10**7, "a" * 16] for number in range(2 * used_codes.MAX_USERS)}
+    assert await UsedCodes(values, lambda _, done: done(), json.dumps(saved).encode()).claim("anna", 10**7 + 1)
+    assert MAX_VALUE / 2 < len(published[-1]) <= MAX_VALUE
+
+
+async def test_a_claim_from_the_far_future_locks_nobody_out(world: LoginWorld):
+    world.values[99] = {used_codes.KEY: json.dumps({"admin": [int(NOW), "use"]}).encode()}
+    for check in world.checks.values():
+        check.used.on_value_changed(ValueChanged(99, used_codes.KEY))
+    del world.values[99]
+    assert await logs_in(world, CODE)
 
 
 # -- wrong codes ---------------------------------------------------------------------------------------------

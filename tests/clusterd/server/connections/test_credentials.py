@@ -187,7 +187,7 @@ print(json.dumps({
             lambda: client.at("open", 9),
         )
     ],
-    "write": attempt(lambda: client.put("mine", b"x")),
+    "write": attempt(lambda: client.put("apps/mine", b"x")),
     "private_write": attempt(lambda: client.put("priv/mine", b"x")),
     "listing": [entry["path"] for entry in client.ls(recursive=True)["entries"]],
     "cuts": attempt(lambda: client.set_cuts([])),
@@ -225,7 +225,7 @@ def as_user(served: ServedNode, uid: int, groups: list[int]) -> Any:
 
 
 def fill(served: ServedNode) -> None:
-    directories = ["priv", "nodes", "nodes/n1", "nodes/n1/priv", "nodes/n1/qemu"]
+    directories = ["priv", "nodes", "nodes/n1", "nodes/n1/priv", "nodes/n1/qemu", "apps"]
     served.backend.set_value("nodeip", b"192.0.2.1")
     served.backend.write_log("hello", "test", "root", 6, 1)
     for path, kind in [("open", "file"), *((path, "dir") for path in directories), ("priv/secret", "file")]:
@@ -245,7 +245,7 @@ def test_another_user_can_read_only_status_and_names(serve: Callable[..., Served
         "past": ["DENIED", "DENIED", "DENIED"],
         "write": "DENIED",
         "private_write": "DENIED",
-        "listing": ["nodes", "nodes/n1", "nodes/n1/qemu", "open"],
+        "listing": ["apps", "nodes", "nodes/n1", "nodes/n1/qemu", "open"],
         "cuts": "DENIED",
         "private_below": ["DENIED", "DENIED", "DENIED"],
         "told": ["done"] + ["DENIED"] * 7,
@@ -256,7 +256,7 @@ def test_another_user_can_read_only_status_and_names(serve: Callable[..., Served
 
 @pytest.mark.system
 @pytest.mark.needs("root")
-def test_a_member_of_the_group_can_write_except_in_priv(serve: Callable[..., ServedNode]):
+def test_a_member_of_the_group_can_write_only_below_apps(serve: Callable[..., ServedNode]):
     """Here, the group is a supplementary group of the user."""
     group = grp.getgrall()[-1].gr_gid
     answer = as_user(serve(authority=Authority(group=group)), NOBODY, [group])
@@ -264,8 +264,8 @@ def test_a_member_of_the_group_can_write_except_in_priv(serve: Callable[..., Ser
     assert answer["read"] == "done"
     assert (answer["write"], answer["private"], answer["private_write"]) == ("done", "DENIED", "DENIED")
     assert answer["private_below"] == ["DENIED", "DENIED", "DENIED"]
-    assert answer["past"] == ["DENIED", "DENIED", "done"]
-    assert answer["raw_write"] == "done"
+    assert answer["past"] == ["DENIED", "DENIED", "DENIED"]
+    assert answer["raw_write"] == "DENIED"
     assert answer["told"] == ["done"] * 8
 
 
@@ -279,7 +279,7 @@ class Strict(Authority):
 def test_members_of_the_group_cannot_become_administrators_of_the_web_interface(serve: Callable[..., ServedNode]):
     """They may change the cluster, but must not read private files."""
     with Client(serve(authority=Strict(group=os.getegid())).path) as member:
-        member.put("a", b"x")
+        member.set_value("app-a", b"x")
         with pytest.raises(Denied, match="only root and the daemon's user"):
             member.create_web_link()
 
@@ -297,7 +297,7 @@ def test_a_listing_continues_after_pages_of_hidden_entries(serve: Callable[..., 
     with Client(served.path) as client:
         seen = [entry["path"] for entry in client.ls(recursive=True)["entries"]]
         assert client.ls("nodes/n1")["entries"][0]["path"] == "nodes/n1/qemu"
-    assert seen == ["nodes", "nodes/n1", "nodes/n1/qemu", "open", "privy"]
+    assert seen == ["apps", "nodes", "nodes/n1", "nodes/n1/qemu", "open", "privy"]
 
 
 @pytest.mark.parametrize(("path", "to"), [("nodes/n1", "open"), ("open", "nodes/n1"), ("nodes", "open")])
