@@ -1,13 +1,15 @@
 """Records the changes that this node applies to the tree, so that earlier versions of files can be shown and restored.
 
-The event loop only collects changes. Once a second, a worker thread writes them to the history database
-(cfs/io/history_database.py). Under heavy write load, they are queued in a backlog (cfs/io/history_backlog.py) until the
-load drops or the history is read. The store never waits for the history and does not depend on it. If files are
-overwritten too fast to be recorded, or if recording fails, the history reports a gap.
+The event loop only collects changes. A worker thread writes them to the history database (cfs/io/history_database.py).
+Each write wears the disk, so a few changes wait up to MAX_DELAY; after a crash, the log repeats them. Under heavy write
+load, changes are queued in a backlog (cfs/io/history_backlog.py) until the load drops or the history is read. The store
+never waits for the history and does not depend on it. If files are overwritten too fast to be recorded, or if recording
+fails, the history reports a gap.
 
     history = History(path, log)
     history.start(loop, revision, loaded)    # after the store has been loaded
     history.on_tree_changed(event)
+    history.flush()                          # before a checkpoint shortens the log
     history.stop()                           # on the event loop
     history.close()                          # blocking; writes the collected changes first
 """
@@ -54,7 +56,9 @@ _DISK_ERRORS = (
     sqlite3.SQLITE_PROTOCOL,
 )
 """SQLite's errors that do not mean that the file is damaged."""
-INTERVAL = 1.0  # seconds between writes
+INTERVAL = 1.0  # seconds between two looks at the collected changes
+MAX_DELAY = 45
+"""Intervals for which changes wait at most, while together they stay within the following limits of one."""
 MAX_OVERWRITTEN = 4 << 20
 """Bytes of overwritten content recorded in one INTERVAL. Removed files are always recorded."""
 MAX_VERSIONS = 2000
@@ -76,9 +80,10 @@ class History:
         self._backlog: HistoryBacklog | None = None
         self._failed = False
         self._batches: list[HistoryBatch] = []
-        self._bytes = self._versions = 0  # overwritten since the last write
+        self._bytes = self._versions = 0  # overwritten in this interval
+        self._waited = 0  # intervals since the last write
         self._revision = 0  # of the tree
-        self._written_revision = 0  # the tree's revision at the last write
+        self._interval_revision = 0  # the tree's revision when this interval began
         self._writes: Repeater | None = None  # runs from a change until everything is recorded
         self._writing: Future[None] | None = None
 
@@ -90,7 +95,7 @@ class History:
                   few of them.
         """
         self._loop = loop
-        self._revision = self._written_revision = revision or 0
+        self._revision = self._interval_revision = revision or 0
         batches = [self._batch_of(event) for event in loaded]
 
         def resume(database: HistoryDatabase) -> None:
@@ -130,8 +135,8 @@ class History:
 
     def on_tree_replaced(self, event: TreeReplaced, revision: int, entries: Mapping[str, Entry]) -> None:
         """Record the difference between the previous tree and the one that has replaced it."""
-        self._write_collected()
-        self._revision = self._written_revision = revision
+        self.flush()
+        self._revision = self._interval_revision = revision
         now = int(time.time())
 
         def replace(database: HistoryDatabase) -> None:
@@ -144,7 +149,11 @@ class History:
         if self._writing is not None and not self._writing.done():  # the disk is slow
             return
         busy = self._is_busy()
-        self._write_collected()
+        self._waited += 1
+        if self._batches and not (busy or self._backlog) and self._may_wait():
+            self._begin_interval()
+            return
+        self.flush()
         if busy:
             return
         if self._backlog:
@@ -153,12 +162,24 @@ class History:
             self.stop()
 
     def _is_busy(self) -> bool:
-        return self._revision - self._written_revision > BUSY_CHANGES
+        return self._revision - self._interval_revision > BUSY_CHANGES
 
-    def _write_collected(self) -> None:
-        busy, self._written_revision = self._is_busy(), self._revision
-        batches, self._batches = self._batches, []
+    def _may_wait(self) -> bool:
+        if self._waited >= MAX_DELAY or self._revision - self._batches[0].first >= BUSY_CHANGES:
+            return False
+        if sum(len(batch.replaced) for batch in self._batches) > MAX_VERSIONS:
+            return False
+        return sum(entry.size for batch in self._batches for _, entry in batch.replaced) <= MAX_OVERWRITTEN
+
+    def _begin_interval(self) -> None:
+        self._interval_revision = self._revision
         self._bytes = self._versions = 0
+
+    def flush(self) -> None:
+        """Start writing the collected changes now."""
+        busy = self._is_busy()
+        self._begin_interval()
+        batches, self._batches, self._waited = self._batches, [], 0
         if batches:
             self._writing = self._run(partial(self._write, batches, busy))
 
@@ -174,7 +195,7 @@ class History:
         The backlog is not left for the next start, because an older version of clusterd would ignore it.
         """
         self.stop()
-        self._write_collected()
+        self.flush()
         self._run(partial(self._record_backlog, seconds=_CLOSING))
         log_failure(self._worker.submit(self._close_database))
         self._worker.shutdown()
@@ -192,7 +213,7 @@ class History:
         return await self._read(lambda database: database.at(path, revision, live, after))
 
     async def _read(self, read: Callable[[HistoryDatabase], _T]) -> _T:
-        self._write_collected()
+        self.flush()
         revision = self._revision
 
         def read_at_revision(database: HistoryDatabase) -> _T:

@@ -456,7 +456,10 @@ class Daemon:
 
     def _handle_event(self, event: NodeEvent) -> None:
         match event:
-            case TruncateTail() | ReplaceStore() | Checkpoint() | ProbeDisk():
+            case Checkpoint():
+                self.history.flush()
+                self._store.submit(event)
+            case TruncateTail() | ReplaceStore() | ProbeDisk():
                 self._store.submit(event)
             case TreeReplaced():
                 self._on_tree_replaced(event)

@@ -373,3 +373,20 @@ def test_other_users_cannot_read_the_file(tmp_path: Path) -> None:
     database.write(history_database.HistoryBatch(1, 1), 0)
     assert {path.stat().st_mode & 0o777 for path in tmp_path.iterdir()} == {0o600}
     database.close()
+
+
+@pytest.mark.parametrize(
+    ("versions", "size", "seconds"), [(2, 1, history.MAX_DELAY), (history.BUSY_CHANGES + 1, 1, 1), (3, 60_000, 1)]
+)
+async def test_only_a_few_small_changes_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, versions: int, size: int, seconds: int
+) -> None:
+    monkeypatch.setattr(history, "MAX_OVERWRITTEN", 100_000)
+    recorder = Recorder(tmp_path / "history")
+    recorder.do(*(put("a", bytes([number]) * size) for number in range(versions)))
+    for _ in range(seconds):
+        assert recorder.history._batches
+        recorder.history._on_timer()
+    assert not recorder.history._batches
+    assert await recorder.at("a", 1) == {"a": bytes(size)}
+    recorder.history.close()

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from cfs.events import TreeReplaced
-from cfs.io import history_backlog
+from cfs.io import history, history_backlog
 from cfs.io.history import BUSY_CHANGES, remove_history
 from cfs.io.history_backlog import HistoryBacklog
 from cfs.io.history_database import HistoryBatch, HistoryDatabase
@@ -68,9 +68,10 @@ def closed(recorder: Recorder) -> Iterator[None]:
     recorder.history.close()
 
 
-async def test_few_changes_are_recorded_at_once(recorder: Recorder) -> None:
+async def test_few_changes_need_no_backlog(recorder: Recorder) -> None:
     recorder.do(put("a", b"1"), put("a", b"2"))
-    pass_interval(recorder)
+    for _ in range(history.MAX_DELAY):
+        pass_interval(recorder)
     assert (recorded(recorder), waiting(recorder), recorder.history._writes) == (2, [], None)
 
 
