@@ -9,6 +9,7 @@ The components are in cfs/replication/:
     readiness.py      this node's reports about its own copy
     local_store.py    this node's tree and log
     pending.py        requests that are waiting for an answer
+    group_commit.py   writes that wait for others
     witness.py        the rules for a quorum device
     replica_view.py   read-only access to the replica's state
 
@@ -306,7 +307,7 @@ class Replica(ReplicaView):
         self._voter_set.check_again()
         self._update()
 
-    def propose(self, operation: Operation, now: float, for_others: bool = False) -> None:
+    def propose(self, operation: Operation, now: float, for_others: bool = False, grouped: bool = False) -> None:
         """Propose an operation. An Outcome event follows within `deadline` seconds.
 
         Raises NoQuorum, DiskFailed, QueueFull, TooLarge or Refused; all of these mean that the operation will never
@@ -314,6 +315,7 @@ class Replica(ReplicaView):
 
         for_others: True to propose the operation even if this node cannot write to its disk. The other nodes can apply
             it, but this node cannot see the outcome.
+        grouped:    True to let the operation wait a few milliseconds for other writers. The order stays the same.
         """
         self._on_write_input(now)
         if self.steady or not self.read_refusal():
@@ -336,7 +338,7 @@ class Replica(ReplicaView):
             self.request_level(operation.level, now)
         pending = self._pending.add_write(operation, now)
         if pending is not None:
-            self._session.send_proposal(pending)
+            self._session.send_proposal(pending, now if grouped else None)
 
     def request_recovery(self, now: float, recorded: RecoveryClaim | None = None, arbiter_lost: bool = False) -> None:
         """Make this node's copy of the store authoritative at an operator's request.

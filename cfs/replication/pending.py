@@ -208,6 +208,10 @@ class PendingRequests:
     def __bool__(self) -> bool:
         return len(self._writes) > 0 or self.reads.next_deadline() is not None
 
+    @property
+    def write_count(self) -> int:
+        return len(self._writes)
+
     def set_deadline(self, seconds: float, now: float) -> None:
         """Change the deadline. A shorter one also applies to the pending writes, which must expire in order."""
         self.deadline = seconds

@@ -21,6 +21,7 @@ from cfs.log.records import RecordKind
 from cfs.replication import messages as wire
 from cfs.replication.catchup import CatchUp
 from cfs.replication.compare import TreeComparison
+from cfs.replication.group_commit import GroupCommit
 from cfs.replication.leader_choice import began_in_local_mode, name_nodes
 from cfs.replication.local_store import LocalStore
 from cfs.replication.messages import Health
@@ -93,6 +94,7 @@ class RingSession:
         self._seen_claims = context.seen_claims
         self._settings = context.settings
         self._events = context.events
+        self._group = GroupCommit(context.events)
         self._on_malformed = context.on_malformed
         self._logger = context.logger
         self._reports_short = waits_for_barrier(self.me, primary.members, self.device.configured)
@@ -128,7 +130,7 @@ class RingSession:
         if self.closed:
             return None
         report = self._report_at() if self._owes_report else None
-        return earliest(report, self.catchup.retry_at, self._comparison.due(self.catchup.caught_up))
+        return earliest(report, self.catchup.retry_at, self._comparison.due(self.catchup.caught_up), self._group.due)
 
     @property
     def _owes_report(self) -> bool:
@@ -161,6 +163,7 @@ class RingSession:
     # --- messages ------------------------------------------------------------------------------------------------
 
     def _send(self, message: wire.Message, safe: bool = False) -> None:
+        self._group.flush()
         self._events.append(Multicast(wire.encode(self.primary.ring, message), safe))
 
     def receive(self, sender: NodeId, message: wire.Message, now: float) -> None:
@@ -334,6 +337,7 @@ class RingSession:
 
     def update(self, now: float) -> None:
         """Take every action that the latest input has made possible. The session must not be closed."""
+        self._group.update(self._pending.write_count, now)
         self._report_disk(now)
         if self._owes_report and now >= self._report_at():
             self._reported = True
@@ -432,15 +436,22 @@ class RingSession:
         """True if this node may propose log records."""
         return self.catchup.caught_up and self.primary.opened and self.quorate
 
-    def send_proposal(self, pending: PendingWrite) -> None:
+    def send_proposal(self, pending: PendingWrite, grouped_at: float | None = None) -> None:
         """Propose a write to the members.
 
         If the write needs a higher store level, it is held back until an upgrade to that level has been proposed.
+
+        grouped_at: the current time if the write may wait for others (cfs/replication/group_commit.py).
         """
         if pending.operation.level > max(self._store.state.limits.level, self._proposed_level):
             return
         pending.sent_in = self.primary.ring
-        self._events.append(Multicast(self.propose_head + pending.encoded))
+        proposal = Multicast(self.propose_head + pending.encoded)
+        if grouped_at is None:
+            self._group.flush()
+            self._events.append(proposal)
+        else:
+            self._group.add(proposal, self._pending.write_count, grouped_at)
 
     def _send_pending(self) -> None:
         """Send the proposals that have not yet been sent in this configuration, and the next barrier."""

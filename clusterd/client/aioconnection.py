@@ -16,6 +16,7 @@ from clusterd.control.sockets import connect
 from clusterd.host.waiting import Deadline
 
 _CHUNK = 1 << 18
+_JOINED = 16 * 1024  # bytes; a longer request is sent at once
 _RETRY = 0.02  # seconds between attempts to connect while the daemon's backlog is full
 
 
@@ -33,6 +34,7 @@ class AsyncConnection:
         self._reader = reader
         self._writer = writer
         self._answers: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
+        self._unsent: list[bytes] = []
         self._dispatching: asyncio.Task[None] | None = None
 
     @classmethod
@@ -135,8 +137,18 @@ class AsyncConnection:
             await asyncio.wait((dispatching,))
 
     async def _send(self, data: bytes) -> None:
-        self._writer.write(data)
+        """Beside other open calls, send the requests of one turn of the loop together, to wake the daemon once."""
+        self._unsent.append(data)
+        if len(self._answers) <= 1 or len(data) > _JOINED:
+            self._flush()
+        elif len(self._unsent) == 1:
+            asyncio.get_running_loop().call_soon(self._flush)
         await self._writer.drain()
+
+    def _flush(self) -> None:
+        unsent, self._unsent = self._unsent, []
+        if unsent and not self._writer.is_closing():
+            self._writer.write(b"".join(unsent))
 
     async def _dispatch(self) -> None:
         """Pass each answer to the call that is waiting for it, until the connection is closed."""

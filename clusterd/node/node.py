@@ -148,7 +148,7 @@ class Node:
     def propose(self, operation: Operation, now: float) -> None:
         """Propose a change to the tree. An Outcome event follows. Raises Refused if the change cannot be proposed."""
         self.router.before_store_input(now)
-        self.replica.propose(operation, now)
+        self.replica.propose(operation, now, grouped=True)
         self._route(now, store_input=True)
 
     def request_lease(self, number: int, name: str, text: str, wait: bool, now: float) -> None:
