@@ -25,6 +25,8 @@ SUITES = {
     "scale": "bench.suites.scale",
 }
 """Suite name -> module, in the order in which they run. Each module has `run(options, report)`."""
+QUICK_SUITES = ("latency", "throughput", "store", "links", "failover", "idle", "jitter")
+"""The suites of a run without --full and without names."""
 WIRED = ("pps",)
 """Suites that need a separate network for each node."""
 PEERS = tuple(name for name in {**RINGS, **STORES} if name != OURS)
@@ -57,6 +59,11 @@ class Options:
     compiled: bool
     awake: bool
 
+    @property
+    def is_detailed(self) -> bool:
+        """True if the suites run all their cases and print their tables, not only what the verdict needs."""
+        return self.full or bool(self.named)
+
 
 @dataclass(frozen=True, slots=True)
 class _Amount:
@@ -83,7 +90,7 @@ def parse(argv: list[str] | None = None) -> Options:
         "130 interrupted by Ctrl-C.",
     )
     add = parser.add_argument
-    add("suites", nargs="*", metavar="SUITE", help=f"any of {', '.join(SUITES)} (default: all)")
+    add("suites", nargs="*", metavar="SUITE", help=f"any of {', '.join(SUITES)} (default: those with a budget)")
     add(
         "--full",
         action="store_true",
@@ -157,7 +164,7 @@ def parse(argv: list[str] | None = None) -> Options:
             parser.error(f"{option} {file}: not a file")
     amount = _FULL if given.full else _QUICK
     return Options(
-        suites=tuple(name for name in SUITES if name in (given.suites or SUITES)),
+        suites=tuple(name for name in SUITES if name in (given.suites or (SUITES if given.full else QUICK_SUITES))),
         named=frozenset(given.suites),
         full=given.full,
         samples=given.samples or amount.samples,

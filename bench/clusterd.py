@@ -20,8 +20,7 @@ from bench.cluster import Cluster
 from bench.place import Place, Trouble
 from bench.subjects import Flood, Times, Verdicts
 from clusterd import __version__
-from clusterd.client import AsyncClient, Client, ClientError
-from clusterd.client.protocol import ClientProtocol
+from clusterd.client import AsyncClient, ClientError
 from clusterd.control.responses.status import Links
 
 _SOON = 200_000_000  # ns before a measurement begins: every agent has its request by then
@@ -225,7 +224,8 @@ class ClusterdStore:
         self, clients: int, nodes: list[int], size: int, seconds: float, pauses: Iterator[float] | None = None
     ) -> array[int]:
         paths = [self.cluster.lab.socket(node) for node in nodes]
-        return writers.write(self.name, paths, clients, seconds, lambda path, here: _Puts(path, here, size), pauses)
+        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+            return runner.run(_write(writers.share_connections(paths, clients), size, seconds, pauses))
 
     def watching(self) -> contextlib.AbstractContextManager[Verdicts]:
         """Watch the verdicts of all nodes; see bench.subjects.Ring."""
@@ -252,34 +252,24 @@ class ClusterdStore:
             time.sleep(0.05)
 
 
-class _Puts:
-    """Sends writes over the local socket without the overhead of the client library, for bench/writers.py."""
+async def _write(
+    connections: list[tuple[str, range]], size: int, seconds: float, pauses: Iterator[float] | None
+) -> array[int]:
+    """Write as an ordinary program does, with the shipped client. Return the nanoseconds of each write."""
+    begin = time.monotonic_ns() + int(writers.WARM_UP * 1e9)
+    end, took = begin + int(seconds * 1e9), array("q")
 
-    def __init__(self, path: str, clients: range, size: int) -> None:
-        with Client(path) as client:
-            self._hello = client.connect()
-        self._session = ClientProtocol()
-        self._payloads = {client: os.urandom(size) for client in clients}
-        self._turn = 0
-        self.output = self._session.hello("bench")
+    async def write(client: AsyncClient, number: int) -> None:
+        data, turn = os.urandom(size), 0
+        while (started := time.monotonic_ns()) < end:
+            turn += 1
+            await client.put(f"bench/{number}-{turn % writers.FILES}", data)
+            if begin <= (now := time.monotonic_ns()) < end:
+                took.append(now - started)
+            if pauses is not None:
+                await asyncio.sleep(next(pauses))
 
-    def put(self, client: int) -> int:
-        self._turn += 1
-        arguments = {
-            "path": f"bench/{client}-{self._turn % writers.FILES}",
-            "data": self._payloads[client],
-            "operation_id": self._hello.new_operation_id(),
-        }
-        number, data = self._session.request("fs_put", arguments)
-        self.output += data
-        return number
-
-    def receive(self, data: bytes) -> list[int]:
-        self._session.feed(data)
-        done = []
-        while (message := self._session.next_message()) is not None:
-            if "error" in message:
-                raise writers.Refused(message["error"]["message"])
-            if "ok" in message:
-                done.append(message["id"])
-        return done
+    async with contextlib.AsyncExitStack() as stack:
+        clients = [(await stack.enter_async_context(AsyncClient(path)), numbers) for path, numbers in connections]
+        await asyncio.gather(*(write(client, number) for client, numbers in clients for number in numbers))
+    return took

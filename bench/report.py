@@ -44,6 +44,8 @@ class Report:
             self._file = file.open("w" if rows is None else "a", encoding="utf-8")
         self.rows: list[Row] = rows or []
         """All lines of the file."""
+        self.has_details = True
+        """False to leave out the tables of the suites."""
         self._held: list[Row] | None = None
         terminal = Console(stderr=True, highlight=False)
         columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())

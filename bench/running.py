@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import importlib
-import importlib.util
 import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
@@ -36,9 +35,10 @@ def run(options: Options) -> list[str]:
     old = results.read(options.compare) if options.compare else None  # fail before an hour of work, not after it
     places.remove_stale(options.directory)
     report, path = _open(options, suites)
+    report.has_details = options.is_detailed
     try:
         with _awake(options.awake):
-            _introduce(options, report, left_out)
+            _introduce(options, report)
         finished = results.done(report.rows)
         for number, name in enumerate(suites):
             if name in finished:
@@ -51,12 +51,16 @@ def run(options: Options) -> list[str]:
             share = (facts.stolen_seconds() - stolen) / seconds
             report.write({**results.done_line(name, seconds), "stolen": share})
             noisy = f"; the hypervisor took {share:.0%} of the time: not a quiet machine" if share > _NOISY else ""
-            report.line(f"{name}: {seconds:.0f} s, load now {facts.load():.2f}{noisy}\n")
-        missed = _conclude(report, options, old)
+            report.line(f"{name}: {seconds:.0f} s, load now {facts.load():.2f}{noisy}")
+        for verdict in budgets.judge(report.rows):
+            report.write(verdict.line())
     finally:
         report.close()
-    _page(path)
-    return missed
+    from bench.html import page  # not earlier: its libraries start threads
+
+    page.write(path, path.with_suffix(".html"))
+    print(f"results: {path}\npage:    {path.with_suffix('.html')}\n")
+    return _conclude(report, options, old)
 
 
 def _awake(wanted: bool) -> AbstractContextManager[object]:
@@ -69,6 +73,7 @@ def show_results(options: Options) -> list[str]:
     rows = results.read(options.source)
     old = results.read(options.compare) if options.compare else None
     report = Report(None, rows)
+    report.has_details = options.is_detailed
     for name in SUITES:
         if own := [row for row in rows if row["suite"] == name]:
             tables.suite(report, own, name, "")
@@ -76,13 +81,11 @@ def show_results(options: Options) -> list[str]:
 
 
 def _conclude(report: Report, options: Options, old: Sequence[Row] | None) -> list[str]:
-    """Report budgets and changes. Return the names of the missed budgets."""
-    verdicts = budgets.judge(report.rows)
-    for verdict in verdicts:
-        report.write(verdict.line())
-    tables.budgets(report, verdicts)
+    """Print the changes and the verdict. Return the names of the missed budgets."""
     if old is not None:
         tables.changes(report, compare.changes(old, report.rows), str(options.compare))
+    verdicts = budgets.judge(report.rows)
+    print("\n".join(tables.verdict_lines(verdicts)))
     return [verdict.budget.work for verdict in verdicts if verdict.met is False]
 
 
@@ -94,7 +97,7 @@ def _left_out(options: Options) -> dict[str, str]:
     for name in options.peers or ():
         if reason := subjects.why_missing(name):
             raise Unusable(f"--peers {name}: {reason}")
-    left_out = {name: "not in this version" for name in options.suites if not _there(SUITES[name])}
+    left_out: dict[str, str] = {}
     if reason := places.why_not_wired():
         left_out |= {name: f"needs a network for each node: {reason}" for name in WIRED if name in options.suites}
     if "mount" in options.suites and (reason := mounts.missing()):
@@ -107,10 +110,6 @@ def _left_out(options: Options) -> dict[str, str]:
         if name in options.named:
             raise Unusable(f"{name}: {reason}")
     return left_out
-
-
-def _there(module: str) -> bool:
-    return importlib.util.find_spec(module) is not None
 
 
 def _open(options: Options, suites: Sequence[str]) -> tuple[Report, Path]:
@@ -135,7 +134,7 @@ def _open(options: Options, suites: Sequence[str]) -> tuple[Report, Path]:
     return report, path
 
 
-def _introduce(options: Options, report: Report, left_out: dict[str, str]) -> None:
+def _introduce(options: Options, report: Report) -> None:
     """Record the machine, the participants and the floors."""
     machine = facts.machine(options.directory)
     machine["nodes"] = "loopback, MTU 1500" if places.why_not_wired() else places.Wired.kind
@@ -147,25 +146,14 @@ def _introduce(options: Options, report: Report, left_out: dict[str, str]) -> No
             machine[name] = f"left out: {reason}" if reason else "measured for comparison"
     report.record("facts", "machine", machine)
     report.line("\n".join(f"{key:10} {value}" for key, value in machine.items()))
-    for name, reason in left_out.items():
-        report.line(f"{name} is skipped: {reason}")
     found = contest.Figures(report, "floors")
     found.times("UDP round trip, 64 B, loopback", "floor", "", 1, floors.udp_round_trip())
     found.times("append 1 kB and fdatasync", "floor", "", 1, floors.synced_write(options.directory))
     sealed = floors.sealed_bytes_per_second()
     for case, (size, _) in throughput.SIZES.items():
-        found.value(budgets.SEALED, "floor", case, "messages/s", 1, sealed / size)
+        found.value("only encrypt, send twice, and decrypt twice", "floor", case, "messages/s", 1, sealed / size)
     if reason := compiled.missing():
         report.line(f"the bare token is skipped: {reason}")
     else:
         token.record_floors(found, options.directory)
     found.print_table("The floor of this machine", "")
-
-
-def _page(path: Path) -> None:
-    """Create the HTML page and print its path."""
-    print(f"results: {path}")
-    if _there("bench.html"):
-        page = path.with_suffix(".html")
-        importlib.import_module("bench.html.page").write(path, page)
-        print(f"page:    {page}")

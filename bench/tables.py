@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from bench.budgets import Verdict
+from bench.budgets import ABOVE_FLOOR, FLOOR, Verdict
 from bench.compare import Change
 from bench.report import Report, number, spread
 from bench.stats import Spread
@@ -18,6 +18,8 @@ def suite(report: Report, rows: Sequence[Row], title: str, note: str) -> None:
 
     rows: of one suite. The note is printed below the last table.
     """
+    if not report.has_details:
+        return
     values, latencies = _values(rows), _latencies(rows)
     if latencies:
         head = ["us", "", "p50 (range)", "p99 (range)", "p99.9", "most", "count", _RATIO]
@@ -81,25 +83,26 @@ def _pairs(subjects: Mapping[str, Rounds], peer: str) -> Spread | None:
     return ratio(subjects[OURS], subjects[peer])
 
 
-def budgets(report: Report, verdicts: Sequence[Verdict]) -> None:
-    """Print the measured budgets, and a line with the reason for each of the others."""
+def verdict_lines(verdicts: Sequence[Verdict]) -> list[str]:
+    """Return the verdict on the 5 ms, and then the table of all budgets, in lines of at most 80 characters."""
     lines = []
-    for verdict in verdicts:
-        if verdict.met is None:
-            continue
-        ours, peer, pairs = (_or_none(each) for each in (verdict.ours, verdict.peer, verdict.ratio))
-        ratio, floor = f"{pairs}x" if pairs else "", _or_none(verdict.floor)
-        met = "met" if verdict.met else "MISSED"
-        budget = verdict.budget
-        lines.append([budget.work, met, budget.what.unit, ours, peer, ratio, floor, budget.words])
-    if lines:
-        report.table("Budgets", ["", "", "unit", "ours", "peer", "ratio", "floor", "budget"], lines, texts=3)
-    others: dict[str, list[str]] = {}
-    for verdict in verdicts:
-        if verdict.met is None:
-            others.setdefault(verdict.why, []).append(verdict.budget.work)
-    for why, works in others.items():
-        report.line(f"not judged, {why}: {'; '.join(works)}")
+    if tails := [one for one in verdicts if one.budget.peer == FLOOR]:
+        worst = max(tails, key=lambda one: (not one.met, one.ours.most))
+        slow = f", within {ABOVE_FLOOR:g} ms of this machine's floor" if worst.ours.most > 5 else ""
+        lines += [f"The budget of 5 ms {f'holds{slow}' if worst.met else 'is MISSED'}."]
+        lines += [f"Worst: {worst.budget.work}, {_quantity(worst.ours.most, 'ms')}.", ""]
+    rows = [["work", "clusterd", "peer", "", "ratio", ""]] if verdicts else []
+    for one in verdicts:
+        unit, ratio = one.budget.what.unit, number(one.ratio.median) if one.ratio else ""
+        peer = [_quantity(one.peer.median, unit), one.budget.peer or ""] if one.peer else ["", ""]
+        met = {True: "met", False: "MISSED", None: ""}[one.met]
+        rows.append([one.budget.work, _quantity(one.ours.median, unit), *peer, ratio, met])
+    lines += ["{:33}{:>12}{:>12} {:8}{:>6}  {}".format(*row).rstrip() for row in rows]
+    return lines + [f"Not judged: {why}." for why in dict.fromkeys(one.why for one in verdicts) if why]
+
+
+def _quantity(value: float, unit: str) -> str:
+    return f"{value:g}" if unit == "verdicts" else f"{number(value)} {'/s' if unit.endswith('/s') else unit}"
 
 
 def _or_none(each: Spread | None) -> str:

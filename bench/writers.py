@@ -1,4 +1,4 @@
-"""Runs many writing clients, several on a connection, each with one pending write. Used to measure all stores."""
+"""Runs many writing clients, several on a connection, each with one pending write. Used to measure the peers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ FILES = 16
 """Files per client; each is written repeatedly."""
 SHARE = 32
 """Clients per connection, as with gRPC: 64 connections made etcd up to twice as slow."""
-_WARM_UP = 0.5  # seconds
+WARM_UP = 0.5  # seconds
 _PATIENCE = 30.0  # seconds after the end for pending writes
 
 
@@ -39,6 +39,12 @@ class Calls(Protocol):
         """Return the numbers of the writes that have completed. Raises Refused."""
 
 
+def share_connections(paths: list[str], clients: int) -> list[tuple[str, range]]:
+    """Spread clients over the stores. Return each connection's path and the numbers of its clients."""
+    spread = [(path, range(turn, clients, len(paths))) for turn, path in enumerate(paths)]
+    return [(path, here[first : first + SHARE]) for path, here in spread for first in range(0, len(here), SHARE)]
+
+
 def write(
     name: str,
     sockets_of: list[str],
@@ -51,10 +57,7 @@ def write(
 
     name: the name of the store in error messages.
     """
-    shared = []
-    for turn, path in enumerate(sockets_of):
-        here = range(turn, clients, len(sockets_of))
-        shared += [(path, here[first : first + SHARE]) for first in range(0, len(here), SHARE)]
+    shared = share_connections(sockets_of, clients)
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(_write(name, [(path, here, calls(path, here)) for path, here in shared], seconds, pauses))
 
@@ -63,7 +66,7 @@ async def _write(
     name: str, connections: Iterable[tuple[str, range, Calls]], seconds: float, pauses: Iterator[float] | None
 ) -> array[int]:
     # Not the loop's clock, because uvloop's has a resolution of one millisecond.
-    begin = time.monotonic_ns() + int(_WARM_UP * 1e9)
+    begin = time.monotonic_ns() + int(WARM_UP * 1e9)
     end = begin + int(seconds * 1e9)
     took = array("q")
     loop = asyncio.get_running_loop()

@@ -44,7 +44,7 @@ class Section:
 
 
 def sections(results: Results) -> list[Section]:
-    """Return all known suites in the order of the page, followed by unknown ones."""
+    """Return the suites that have results, in the order of the page, followed by unknown ones."""
     found = [
         Section(suite, title, how, results.notes.get(suite, ""), make(results.of(suite)))
         for suite, title, how, make in _PAGE
@@ -54,7 +54,7 @@ def sections(results: Results) -> list[Section]:
     for one in others:
         title, how = _MORE.get(one, (one, ""))
         found.append(Section(one, title, how, results.notes.get(one, ""), everything(results.of(one))))
-    return [section for section in found if section.blocks or section.suite not in others]
+    return [section for section in found if section.blocks]
 
 
 def _throughput(rows: Sequence[Row]) -> list[Block]:

@@ -13,7 +13,7 @@ from bench.html.results import Results, Row, as_number
 class Verdict:
     """One budget, as text for readers.
 
-    met: None if the budget was not measured; `why` then contains the reason.
+    met: None if the figure is not judged; `why` may then contain the reason.
     """
 
     work: str
@@ -22,14 +22,13 @@ class Verdict:
     peer_name: str
     ratio: str
     spread: str
-    floor: str
     budget: str
     met: bool | None
     why: str
 
     @property
     def word(self) -> str:
-        return {True: "met", False: "missed", None: "not measured"}[self.met]
+        return {True: "met", False: "missed", None: "not judged"}[self.met]
 
 
 def verdicts(results: Results) -> list[Verdict]:
@@ -53,7 +52,6 @@ def _verdict(row: Row) -> Verdict:
         peer_name=row.text("peer_name"),
         ratio="" if median is None else f"{units.number(median)}x",
         spread="" if least is None or most is None else f"{units.number(least)} to {units.number(most)}",
-        floor=format_value("floor"),
         budget=row.text("budget"),
         met=met if isinstance(met, bool) else None,
         why=row.text("why"),
@@ -62,11 +60,5 @@ def _verdict(row: Row) -> Verdict:
 
 def summary(found: Iterable[Verdict]) -> str:
     """Summarize the verdicts in one sentence."""
-    found = list(found)
-    measured = [one for one in found if one.met is not None]
-    missed = sum(not one.met for one in measured)
-    if not measured:
-        return "No budget was measured in this run."
-    text = f"{len(measured) - missed} of {len(found)} budgets met, {missed} missed"
-    left = len(found) - len(measured)
-    return f"{text}, {left} not measured." if left else f"{text}."
+    judged = [one.met for one in found if one.met is not None]
+    return f"{sum(judged)} of {len(judged)} budgets met." if judged else "No budget was judged in this run."

@@ -73,11 +73,11 @@ def run(options: Options, report: Report) -> None:
     """Run the suite. Each round has a different sender and two clusters, with an empty and a large store."""
     found = Figures(report, "jitter")
     rounds = min(options.rounds, _ROUNDS) if options.full else 1
-    report.expect(len(CASES) * rounds)
-    tree = entries(ENTRIES)
+    cases = [case for case in CASES if options.is_detailed or not case.filled]
+    report.expect(len(cases) * rounds)
     blocked = BlockedLoops()
     for turn in range(1, rounds + 1):
-        for filled in (False, True):
+        for filled in sorted({case.filled for case in cases}):
 
             def once(turn: int = turn, filled: bool = filled) -> None:
                 with (
@@ -86,15 +86,16 @@ def run(options: Options, report: Report) -> None:
                 ):
                     if filled:
                         with ring.cluster.stopped():
-                            fill(ring.cluster.stores, tree)
-                    for case in CASES:
+                            fill(ring.cluster.stores, entries(ENTRIES))
+                    for case in cases:
                         if case.filled == filled:
                             with report.doing(f"{case.name}, round {turn} of {rounds}"):
                                 _one(ring, case, turn, options, found, blocked)
 
             contest.retry(report, f"{'large' if filled else 'small'} store, round {turn}", once)
     for line in blocked.report_worst(report):
-        report.line(line)
+        if options.is_detailed:
+            report.line(line)
     found.print_table(
         "Delivery latency beside other work",
         f"{SIZE} B every {EVERY / 1e6:g} ms from one daemon; from the planned time of a message to its last delivery. "
@@ -110,7 +111,7 @@ def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures
     place = {"flood": ring.cluster.lab.directory, "hog": ""}
     with running(*((kind, place.get(kind, ring.cluster.lab.socket(sender))) for kind in case.work)):
         time.sleep(_SETTLE)
-        for how in (WITH, WITHOUT):
+        for how in (WITH, WITHOUT) if options.is_detailed else (WITH,):
             if case.joining:
                 blocked.collect(ring, case.name)
                 ring.cluster.empty(joins)

@@ -41,7 +41,6 @@ class Case:
     before: seconds of traffic until the fault.
     after:  seconds of traffic after it, for clusterd and for a peer.
     every:  a peer only takes part in every n-th run, because it takes much longer.
-    wired:  requires a network for each node.
     fresh:  each run uses new rings, because the effects of the fault disappear slowly.
     """
 
@@ -51,19 +50,18 @@ class Case:
     before: float
     after: tuple[float, float]
     every: int = 1
-    wired: bool = False
     fresh: bool = False
 
 
 CUT = Case("link 0 cut", _cut, 64, 0.5, (2.5, 6.0))
-SHRINK = Case(f"path MTU drops to {SMALL_MTU}", _shrink, 1400, 3.0, (5.0, 60.0), every=5, wired=True, fresh=True)
+SHRINK = Case(f"path MTU drops to {SMALL_MTU}", _shrink, 1400, 3.0, (5.0, 60.0), every=5, fresh=True)
 
 
 def run(options: Options, report: Report) -> None:
     """Run the suite. Each run has a different sender; the pause of the slowest node counts."""
     found = Figures(report, "links")
     names = contest.participants(options, RINGS)
-    cases = [case for case in (CUT, SHRINK) if not (case.wired and why_not_wired())]
+    cases = [CUT, SHRINK] if options.is_detailed and not why_not_wired() else [CUT]
     report.expect(len(cases) * options.runs)
     for case in cases:
         if case.fresh:
@@ -72,7 +70,7 @@ def run(options: Options, report: Report) -> None:
                 _runs(case, there, range(turn, turn + 1), options, report, found)
         else:
             _runs(case, names, range(1, options.runs + 1), options, report, found)
-    if SHRINK not in cases:
+    if options.is_detailed and SHRINK not in cases:
         report.line(f"links: {SHRINK.name} is skipped: {why_not_wired()}")
     found.print_table(
         "A link fails under traffic",

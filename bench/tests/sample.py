@@ -160,7 +160,6 @@ def _budgets() -> Iterator[Line]:
     for case, unit, ours, peer, name, ratio, budget, met in rows:
         line: Line = {"suite": "budgets", "case": case, "unit": unit, "ours": ours, "peer": peer, "peer_name": name}
         line |= {"budget": budget, "met": met, "ratio": dict(zip(("median", "least", "most"), ratio, strict=False))}
-        line["floor"] = 63 if unit == "us" else None
         yield line | ({"why": "etcd is not installed: `make bench-peers`"} if met is None else {})
 
 

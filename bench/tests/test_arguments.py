@@ -7,10 +7,9 @@ import pytest
 from bench.arguments import SUITES, parse
 
 
-def test_without_arguments_everything_runs() -> None:
-    """Without arguments, all suites run, and each fault is injected five times."""
+def test_only_a_full_run_has_all_suites() -> None:
     options = parse([])
-    assert options.suites == tuple(SUITES)
+    assert set(options.suites) < set(parse(["--full"]).suites) == set(SUITES)
     assert options.runs == 5
     assert options.peers is None
 

@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from bench import arguments, budgets, results, running
+from bench import arguments, budgets, results, running, tables
 from bench.compare import changes
 from bench.contest import Figures, retry
 from bench.histogram import figures as distribution
 from bench.place import Trouble
 from bench.report import Report
+from bench.stats import Spread
 from bench.summary import figures, ratios
 
 Line = dict[str, Any]
@@ -34,40 +35,40 @@ def test_ratio_is_round_by_round() -> None:
     assert (line["peer"], line["case"]) == ("corosync", "64 B")
 
 
-@pytest.mark.parametrize(("ours", "met"), [([900, 1000], True), ([700, 800], False)])
+@pytest.mark.parametrize(("ours", "met"), [([1300, 1400], True), ([1100, 1200], False)])
 def test_budget_by_ratio(ours: list[float], met: bool) -> None:
-    """At 1600 B the goal is twice corosync's rate."""
+    """The goal is three times corosync's rate. Suites that did not run have no verdict."""
     rows = list(lines("throughput", "1600 B", "delivered", "messages/s", clusterd=ours, corosync=[400, 450]))
-    (verdict,) = [one for one in budgets.judge(rows) if one.budget.work == "throughput 1600 B"]
+    (verdict,) = budgets.judge(rows)
     assert verdict.met is met
-    assert verdict.line()["budget"] == "≥ 2x"
+    assert verdict.line()["budget"] == "≥ 3x"
 
 
-def test_absolute_budget_holds_for_the_worst_round() -> None:
-    """The worst round counts for an absolute limit: a single round above 75 MiB misses it."""
-    rows = list(lines("idle", "3 nodes", "memory", "MiB", clusterd=[70, 71, 76]))
-    (verdict,) = [one for one in budgets.judge(rows) if one.budget.work == "idle daemon, memory"]
-    assert verdict.met is False
+@pytest.mark.parametrize(
+    ("ours", "floor", "first"),
+    [
+        ([1, 4.9], [0.1, 0.1], "The budget of 5 ms holds."),
+        ([1, 1, 5.1], [9, 9, 1.9], "The budget of 5 ms is MISSED."),
+        ([6.9], [4], "The budget of 5 ms holds, within 3 ms of this machine's floor."),
+        ([7.1], [4], "The budget of 5 ms is MISSED."),
+        ([5.1], [], "The budget of 5 ms is MISSED."),
+    ],
+)
+def test_each_round_is_judged_by_its_own_floor(ours: list[float], floor: list[float], first: str) -> None:
+    rows = list(lines("jitter", "disk flood", "p99.9, real-time", "ms", clusterd=ours, floor=floor))
+    assert tables.verdict_lines(budgets.judge(rows))[0] == first
 
 
-def test_budget_has_the_floor_of_its_work() -> None:
-    """A durable write cannot be faster than a sync. Figures of the mount have floors of their own."""
-    rows = [
-        {"suite": "floors", "case": "append 1 kB and fdatasync", "subject": "floor", "unit": "us", "p50": 140},
-        {"suite": "mount", "case": "create 1 kB", "subject": "floor", "unit": "us", "p50": 450},
-    ]
-    floors = {one.budget.work: one.line()["floor"] for one in budgets.judge(rows)}
-    assert floors["durable 1 kB writes, 8 clients, p50"] == 140
-    assert floors["mount: create 1 kB, durable, p50"] == 450
-    assert floors["throughput 64 B"] is None
-
-
-def test_budget_without_its_peer_is_not_measured() -> None:
-    """Without the peer's figures, a budget is neither met nor missed, and the line gives the reason."""
-    rows = list(lines("throughput", "64 B", "delivered", "messages/s", clusterd=[5]))
-    (verdict,) = [one for one in budgets.judge(rows) if one.budget.work == "throughput 64 B"]
+def test_budget_without_its_peer_is_not_judged() -> None:
+    (verdict,) = budgets.judge(list(lines("throughput", "64 B", "delivered", "messages/s", clusterd=[5])))
     assert verdict.met is None
     assert "corosync" in verdict.why
+
+
+def test_the_whole_verdict_fits_on_a_terminal() -> None:
+    wide = Spread.of([123_456.0])
+    told = tables.verdict_lines([budgets.Verdict(one, False, wide, wide, Spread.of([10.0])) for one in budgets.BUDGETS])
+    assert len(told) <= 24 and max(map(len, told)) <= 80
 
 
 @pytest.mark.parametrize(

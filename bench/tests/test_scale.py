@@ -135,5 +135,5 @@ def test_no_measured_join_is_outdated() -> None:
 
 @pytest.mark.full
 def test_64_nodes_that_start_together_form_a_ring_on_slow_machines() -> None:
-    """The joins of 64 nodes must not keep them so busy that paths go down. The limit is that of bench/budgets.py."""
+    """The joins of 64 nodes must not keep them so busy that paths go down."""
     assert form(Setup(64, SLOW_MACHINE)) <= 5.0
