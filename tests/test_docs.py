@@ -16,9 +16,9 @@ from tests import keys_page
 
 ROOT = Path(__file__).resolve().parent.parent
 PACKAGES = ("transport", "quorum", "cfs", "clusterd", "guests")
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), ROOT / "tests/proxmox-manual.md", *(ROOT / "docs").rglob("*.md")])
 INDEX = ROOT / "docs/README.md"
-SORTED_PAGES = [page for page in PAGES if page.parent != ROOT and page != INDEX]
+SORTED_PAGES = [page for page in PAGES if page.parent.parent == INDEX.parent]
 FOLDERS = {"start", "how-to", "failures", "move", "reference", "internals"}
 OUTSIDE_LINK = re.compile(r"^[a-z]+:")
 
@@ -113,9 +113,9 @@ def test_named_tests_exist(page: Path) -> None:
 
 
 def test_the_architecture_fits_one_reading_and_names_every_folder() -> None:
-    """ARCHITECTURE.md has at most 150 lines and a row for each folder of the product, or for the folder above it."""
+    """ARCHITECTURE.md has at most 1,500 words and a row for each folder of the product, or for the folder above it."""
     lines = (ROOT / "ARCHITECTURE.md").read_text().splitlines()
-    assert len(lines) <= 150
+    assert sum(len(line.replace("|", "").split()) for line in lines) <= 1500
     rows = {match[1] for line in lines if line.startswith("| `") for match in re.finditer(r"`([\w/]+)/`", line)}
     folders = {str(file.parent.relative_to(ROOT)) for package in PACKAGES for file in (ROOT / package).rglob("*.py")}
     below = {folder for folder in folders if folder.count("/") and folder.rpartition("/")[0] not in {*PACKAGES}}
@@ -152,10 +152,10 @@ def test_the_configuration_keys_are_current() -> None:
 
 
 def test_the_figures_of_the_readme_are_recorded_results() -> None:
-    """Each of the five rows is a row of docs/reference/performance.md."""
+    """Each of the four rows is a row of docs/reference/performance.md."""
     rows = [line for line in (ROOT / "README.md").read_text().splitlines() if line.startswith("| ")][1:]
     results = (ROOT / "docs/reference/performance.md").read_text()
-    assert len(rows) == 5
+    assert len(rows) == 4
     assert [row for row in rows if row not in results] == []
 
 

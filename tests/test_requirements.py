@@ -1,4 +1,4 @@
-"""Checks that docs/reference/proxmox-manual.md is complete and names existing tests."""
+"""Checks that tests/proxmox-manual.md is complete and names existing tests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGE = ROOT / "docs/reference/proxmox-manual.md"
+PAGE = ROOT / "tests/proxmox-manual.md"
 LAST, LAST_DEFECT = 259, 24
 """The number of requirements in Proxmox VE's manual, and of errors found in it and its tools."""
 

@@ -58,7 +58,7 @@ from clusterd.daemon.quarantine_reader import QuarantineReader
 from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import VoteChanger
-from clusterd.host import allow_list, interfaces, network_card, power, proxmox, wake_on_lan
+from clusterd.host import allow_list, daily_backup, interfaces, network_card, power, proxmox, wake_on_lan
 from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.realtime import freeze_new_tree
@@ -368,6 +368,7 @@ class Daemon:
             values={
                 interfaces.ADDRESSES: self._encode_addresses,
                 network_card.SPEEDS: network_card.encode_speeds,
+                daily_backup.KEY: daily_backup.encode_last_success if self._owns_host else bytes,
                 power.KEY: self._encode_power,
                 wake_on_lan.KEY: self._encode_wake_facts,
                 **handlers.login_values,

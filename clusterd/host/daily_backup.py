@@ -13,6 +13,8 @@ from typing import NamedTuple
 TIMER = Path("/etc/systemd/system/timers.target.wants/clusterd-backup.timer")
 RESULT = Path("/var/lib/clusterd-backup/result")
 FOLDER = Path("/var/backups/clusterd")
+KEY = "clusterd/backup"
+"""The status value with the result of `encode_last_success`."""
 MAX_AGE = 2 * 86400.0
 """Seconds after which a daily backup is overdue."""
 
@@ -36,3 +38,11 @@ def read_last_run() -> LastRun | None:
     with suppress(FileNotFoundError), RESULT.open("rb") as file:  # a full disk leaves it empty
         return LastRun(file.read(100).strip() != b"success", RESULT.stat().st_mtime)
     return LastRun(False, max(enabled, TIMER.stat().st_ctime))  # or the unit's update: version 0.3.0 wrote no result
+
+
+def encode_last_success() -> bytes:
+    """Return the Unix time of the last run in decimal digits; b"" if it has failed or there was none."""
+    with suppress(OSError), RESULT.open("rb") as file:
+        if file.read(100).strip() == b"success":
+            return b"%d" % RESULT.stat().st_mtime
+    return b""

@@ -46,6 +46,14 @@ def duration(seconds: float | None) -> str:
     return UNKNOWN if seconds is None else format_duration(seconds, _NO_BREAK)
 
 
+def age(seconds: float) -> str:
+    """Return how long ago something was, in its largest unit, such as `9 h`."""
+    for unit, length in (("d", 86400), ("h", 3600)):
+        if seconds >= 2 * length:
+            return with_unit(f"{seconds // length:.0f}", unit)
+    return with_unit(f"{max(0.0, seconds) // 60:.0f}", "min")
+
+
 def countdown(until: float, now: float) -> str:
     """Format the time left before `until` as minutes and seconds, in the same way as static/live.js."""
     minutes, seconds = divmod(max(0, round(until - now)), 60)
@@ -81,6 +89,7 @@ def with_code(text: str) -> Markup:
 FILTERS: dict[str, Callable[..., Any]] = {
     "clock_time": clock_time,
     "duration": duration,
+    "age": age,
     "countdown": countdown,
     "milliseconds": milliseconds,
     "size": size,

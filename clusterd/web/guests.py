@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
+from typing import NamedTuple
 
-from clusterd.client import AsyncClient
+from clusterd.client import AsyncClient, Failed
+from clusterd.web.sections import added_sections
 
 VIRTUAL_MACHINES, CONTAINERS = "Virtual machines", "Containers"
 
@@ -20,3 +23,23 @@ async def read_guests(cluster: AsyncClient, node: str) -> dict[str, list[int]]:
         if guest["node"] == node:
             found[VIRTUAL_MACHINES if guest["type"] == "qemu" else CONTAINERS].append(int(number))
     return {kind: sorted(numbers) for kind, numbers in found.items() if numbers}
+
+
+class GuestCount(NamedTuple):
+    """The guests of one node. running: None if the node does not report it."""
+
+    total: int
+    running: int | None
+
+
+async def count_guests(cluster: AsyncClient) -> dict[str, GuestCount] | None:
+    """Return the count for each node that has guests, or None while the daemon cannot read the files."""
+    try:
+        guests = json.loads((await cluster.special(".vmlist"))["text"]).get("ids", {})
+    except Failed:
+        return None
+    running: dict[str, int] = {}
+    for section in added_sections() if guests else ():
+        running |= await section.running(cluster)
+    totals = Counter(guest["node"] for guest in guests.values())
+    return {node: GuestCount(total, running.get(node)) for node, total in totals.items()}

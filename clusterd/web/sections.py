@@ -12,6 +12,7 @@ from clusterd.host import extensions
 if TYPE_CHECKING:
     from starlette.websockets import WebSocket
 
+    from clusterd.client import AsyncClient
     from clusterd.web.callers import Callers
     from clusterd.web.dialogs.dialog import Build
     from clusterd.web.pages.page import Load
@@ -25,6 +26,7 @@ class Section(NamedTuple):
                entry links to the first page.
     dialogs:   the section's dialogs, in the same format as in clusterd/web/dialogs/table.py.
     sockets:   maps each URL path of a WebSocket to the function that serves it.
+    running:   returns the number of running guests on each node that reports it, for the overview.
     """
 
     title: str
@@ -32,6 +34,7 @@ class Section(NamedTuple):
     pages: Mapping[str, tuple[str, Load]]
     dialogs: Mapping[str, Build]
     sockets: Mapping[str, Callable[[Callers, WebSocket], Awaitable[None]]]
+    running: Callable[[AsyncClient], Awaitable[Mapping[str, int]]]
 
 
 @cache

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -15,15 +15,52 @@ from clusterd.web.sections import Section
 from guests.cluster import tree
 from guests.cluster.console_socket import Kind
 from guests.cluster.orphans import read_takers
-from guests.cluster.overview import consoles_of, describe_hardware, describe_state, find_other_manager, read_overview
+from guests.cluster.overview import (
+    GuestRow,
+    consoles_of,
+    describe_hardware,
+    describe_state,
+    find_other_manager,
+    read_overview,
+    read_reports,
+)
 from guests.web.consoles import load_page, open_console
 from guests.web.dialogs import DIALOGS
 
+_ORDERS: dict[str, Callable[[GuestRow], Any]] = {
+    "id": lambda row: row["id"],
+    "name": lambda row: row["name"].casefold(),
+    "node": lambda row: row["node"],
+    "state": describe_state,
+    "memory": lambda row: row["memory_mib"] or 0,
+}
 
-async def load_list(_: Request, cluster: AsyncClient, __: Status) -> Mapping[str, Any]:
-    overview = await read_overview(cluster)
+
+def select_guests(rows: Iterable[GuestRow], find: str, sort: str) -> list[GuestRow]:
+    """Return the guests that match every word of `find`, in the order `sort`, which a leading `-` reverses."""
+
+    def matches(row: GuestRow) -> bool:
+        text = " ".join((str(row["id"]), row["name"], row["node"], row["state"] or "", *row["addresses"])).casefold()
+        return all(word in text for word in find.casefold().split())
+
+    return sorted(filter(matches, rows), key=_ORDERS.get(sort.lstrip("-"), _ORDERS["id"]), reverse=sort[:1] == "-")
+
+
+async def count_running(cluster: AsyncClient) -> dict[str, int]:
+    reports = await read_reports(cluster)
     return {
-        "guests": [{**row, "words": describe_state(row)} for row in overview.guests],
+        node: sum(bool(one.since) and one.state in ("running", "moving") for one in report.guests.values())
+        for node, report in reports.items()
+    }
+
+
+async def load_list(request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
+    overview = await read_overview(cluster)
+    find, sort = request.query_params.get("find", "")[:100], request.query_params.get("sort", "id")[:10]
+    return {
+        "find": find,
+        "sort": sort,
+        "guests": [{**row, "words": describe_state(row)} for row in select_guests(overview.guests, find, sort)],
         "idle_nodes": [
             node["name"] for node in overview.nodes if node["online"] and node["name"] not in overview.reports
         ],
@@ -62,4 +99,5 @@ SECTION = Section(
     },
     DIALOGS,
     {path: partial(open_console, kind) for path, kind in _CONSOLES.items()},
+    count_running,
 )

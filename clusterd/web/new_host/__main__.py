@@ -36,11 +36,13 @@ async def serve(channel: socket.socket, listening: limits.LimitedSocket) -> None
     load_certificate(identity.context, start["certificate"].encode())
     root = RootProcess(reader, writer)
     changes = Changes(AsyncClient(DEFAULT_SOCKET))  # does not connect: only commands notify the page
-    pages = SetupPages(start["host"], OneTimeLink(start["once"]), root, changes, stop.set)
+    pages = SetupPages(start["host"], OneTimeLink(start["once"]), root, changes, stop)
     server = Server(make_app(pages.routes, identity.is_own_name), identity)
     writer.write(b"\n")  # ready
     tasks = [asyncio.create_task(one) for one in (server.serve([listening]), root.read(), stop.wait())]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    stop.set()
+    await changes.notify()  # ends the streams of open pages
     server.stop()
     await tasks[0]
     with contextlib.suppress(ConnectionError):  # the root process has ended

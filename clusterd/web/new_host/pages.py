@@ -42,13 +42,11 @@ class SetupPages:
     host:    this host's name.
     root:    runs the commands.
     changes: notified when a command has printed something.
-    finish:  called when the user has left for the cluster's web interface.
+    stop:    ends the page. It is set here when the user has left for the cluster's web interface.
     """
 
-    def __init__(
-        self, host: str, link: OneTimeLink, root: RootProcess, changes: Changes, finish: Callable[[], None]
-    ) -> None:
-        self._host, self._link, self._root, self._changes, self._finish = host, link, root, changes, finish
+    def __init__(self, host: str, link: OneTimeLink, root: RootProcess, changes: Changes, stop: asyncio.Event) -> None:
+        self._host, self._link, self._root, self._changes, self._stop = host, link, root, changes, stop
         self._networks: Mapping[str, Any] = {}
         self._measured_at = float("-inf")
         self._typed: Mapping[str, str] = {}  # the form for joining, without the password
@@ -164,11 +162,11 @@ class SetupPages:
         origin = f"https://{format_address((host, proxmox.web_port()))}"
         response = RedirectResponse(f"{origin}/login?{urlencode(once)}" if once else f"{origin}/", 303)
         self._link.close(response)
-        self._finish()
+        self._stop.set()
         return response
 
     async def _live(self, request: Request) -> Response:
-        return stream(self._changes, asyncio.Event().wait)  # this process ends with the setup
+        return stream(self._changes, self._stop.wait)
 
     # -- commands --------------------------------------------------------------------------------------------
 

@@ -26,8 +26,6 @@ from clusterd.web.worker.messages import Line, Order, decode
 
 IDLE = 600.0
 """Seconds without a request after which the page ends."""
-FAREWELL = 60.0
-"""Seconds for which the page stays after this host has joined or created a cluster."""
 _SEND_TIMEOUT = 5.0
 """Seconds within which the page must read. A page that has stopped must not stop a join."""
 
@@ -58,14 +56,14 @@ class SetupRequests:
     def serve(self) -> None:
         """Answer requests until the setup page's process exits or a timeout expires.
 
-        The timeout is IDLE seconds without a request, or FAREWELL seconds after a command has succeeded.
+        The timeout is IDLE seconds without a request. Once a command has succeeded, requests no longer extend it.
         """
         until = time.monotonic() + IDLE
         while (line := self._read_line(until)) is not None:
             was_done = self.done
             self._answer(line)
             if was_done is None:
-                until = time.monotonic() + (IDLE if self.done is None else FAREWELL)
+                until = time.monotonic() + IDLE
 
     def _read_line(self, until: float) -> bytes | None:
         """Return the next request line from the setup page's process.

@@ -155,6 +155,8 @@ document.addEventListener("submit", (event) => {
   setTimeout(() => delete form.dataset.sent, 2000);
 });
 
+document.addEventListener("click", (event) => (leaving ||= event.target.matches("a[data-ends-session]")));
+
 // Closes the outcome of a change without loading the page again, so that typed text stays.
 document.addEventListener("submit", async (event) => {
   if (event.defaultPrevented || !event.target.matches("[data-closes]")) return;

@@ -1,4 +1,4 @@
-"""This host's address on each link. The numbers in the test names refer to docs/reference/proxmox-manual.md."""
+"""This host's address on each link. The numbers in the test names refer to tests/proxmox-manual.md."""
 
 from __future__ import annotations
 

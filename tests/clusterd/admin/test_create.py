@@ -1,4 +1,4 @@
-"""The files of a new cluster. The numbers in the test names refer to docs/reference/proxmox-manual.md."""
+"""The files of a new cluster. The numbers in the test names refer to tests/proxmox-manual.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The string that a new host needs to find a cluster. Test numbers: docs/reference/proxmox-manual.md."""
+"""The string that a new host needs to find a cluster. Test numbers: tests/proxmox-manual.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""corosync.conf as shown in Proxmox VE's manual. Test numbers: docs/reference/proxmox-manual.md."""
+"""corosync.conf as shown in Proxmox VE's manual. Test numbers: tests/proxmox-manual.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The network requirements in Proxmox VE's manual. Test numbers: docs/reference/proxmox-manual.md."""
+"""The network requirements in Proxmox VE's manual. Test numbers: tests/proxmox-manual.md."""
 
 from __future__ import annotations
 

@@ -1,21 +1,23 @@
-"""Takes pictures of the web interface with an invented cluster, without any daemon.
+"""Takes pictures of the web interface.
 
-python -m tests.clusterd.web.pictures                  the picture in README.md
-python -m tests.clusterd.web.pictures DIRECTORY [N]    all pages of a cluster of N nodes (default: 3) that is
-                                                       healthy, has problems, or has lost quorum
+python -m tests.clusterd.web.pictures                  the picture in README.md, of a real lab with one node down
+python -m tests.clusterd.web.pictures DIRECTORY [N]    all pages of an invented cluster of N nodes (default: 3) that
+                                                       is healthy, has problems, or has lost quorum
 """
 
 from __future__ import annotations
 
 import sys
+import tempfile
 from pathlib import Path
 from typing import Any
 
-from playwright.sync_api import Browser, Route
+from playwright.sync_api import Browser, Route, expect
 
 from tests.clusterd.web import browser as fake
 from tests.clusterd.web.invented import STATES, InventedCluster, served
-from tests.harness.pages import PHONE, chromium
+from tests.harness.cluster import Cluster, clusterctl
+from tests.harness.pages import PHONE, Pages, chromium
 
 ROOT = Path(__file__).resolve().parents[3]
 README = ROOT / "docs/web.png"
@@ -38,11 +40,26 @@ def take(browser: Browser, pages: fake.Browser, path: str, file: Path, **options
     context.close()
 
 
+def take_readme(browser: Browser) -> None:
+    """Take the picture for README.md, and print the status that belongs to it."""
+    with tempfile.TemporaryDirectory() as folder:
+        cluster = Cluster.up("picture", Path(folder, "lab"), 5)
+        try:
+            page = Pages(browser, cluster).open(color_scheme="light", viewport={"width": 1280, "height": 600})
+            expect(page.locator(".meter")).to_have_count(10)
+            cluster.kill(3)
+            expect(page.locator(".events")).to_contain_text("n3")
+            expect(page.locator(".problems")).to_contain_text("n3")
+            page.screenshot(path=README, full_page=True)
+            print(clusterctl("--lab", "picture", "status").stdout.decode())
+        finally:
+            cluster.down()
+
+
 def main() -> None:
     with chromium() as browser:
         if len(sys.argv) == 1:
-            with served(InventedCluster(3, "problem")) as pages:
-                take(browser, pages, "/", README, color_scheme="light", viewport={"width": 1000, "height": 600})
+            take_readme(browser)
             return
         place, count = Path(sys.argv[1]), int(sys.argv[2]) if len(sys.argv) > 2 else 3
         place.mkdir(parents=True, exist_ok=True)

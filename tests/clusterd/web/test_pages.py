@@ -32,7 +32,7 @@ def node(serve: Callable[..., ServedNode]) -> ServedNode:
 
 def test_the_overview_starts_with_the_verdict(node: ServedNode):
     page = Browser(node.path).get("/")
-    assert page.status_code == 200 and "<h1>" in page.text
+    assert page.status_code == 200 and 'class="verdict"' in page.text
     assert page.headers["cache-control"] == "no-store"
 
 

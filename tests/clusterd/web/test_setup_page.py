@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
@@ -64,9 +65,9 @@ class SetupSite:
     """The page's application."""
 
     def __init__(self) -> None:
-        self.root, self.finished = FakeRoot(), list[bool]()
+        self.root, self.finished = FakeRoot(), asyncio.Event()
         link, changes = OneTimeLink("secret"), Changes(AsyncClient(""))
-        pages = SetupPages("hp2", link, cast(RootProcess, self.root), changes, lambda: self.finished.append(True))
+        pages = SetupPages("hp2", link, cast(RootProcess, self.root), changes, self.finished)
         self._app = make_app(pages.routes, lambda name: name == "hp2")
         self.browser = self.new_browser()
 
@@ -146,7 +147,7 @@ def test_r069_joining_announces_the_certificate_and_ends_the_session(site: Setup
     assert "AB:CD" in page and site.browser.get("/join").headers["location"] == "/progress"
     assert [one.dry_run for one in site.root.requests] == [True, False]
     assert site.browser.get("/continue").headers["location"] == "https://10.0.0.2:8006/"
-    assert site.finished and site.browser.get("/").headers["location"] == "/login"
+    assert site.finished.is_set() and site.browser.get("/").headers["location"] == "/login"
 
 
 def test_a_failed_check_keeps_the_form(site: SetupSite):

@@ -137,9 +137,9 @@ def test_an_unused_page_ends(monkeypatch: pytest.MonkeyPatch):
 
 
 def test_the_page_ends_a_while_after_a_success(monkeypatch: pytest.MonkeyPatch):
-    """Further requests do not prolong this time."""
-    monkeypatch.setattr(setup_requests, "FAREWELL", 0.01)
     side = RootSide()
+    side.ask({"kind": "create", "name": "fails"})
+    monkeypatch.setattr(setup_requests, "IDLE", 0.01)
     side.ask({"kind": "create", "name": "prod"})
     assert side.has_ended()
 

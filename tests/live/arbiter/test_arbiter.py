@@ -1,4 +1,4 @@
-"""Two hosts and an arbiter, set up and changed as documented. Test numbers: docs/reference/proxmox-manual.md."""
+"""Two hosts and an arbiter, set up and changed as documented. Test numbers: tests/proxmox-manual.md."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """A host that already has a tree joins a cluster and leaves it again.
 
-The numbers in the test names refer to docs/reference/proxmox-manual.md.
+The numbers in the test names refer to tests/proxmox-manual.md.
 """
 
 from __future__ import annotations

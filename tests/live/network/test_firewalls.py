@@ -1,6 +1,6 @@
 """clusterd-firewall opens the firewalls of real hosts for the cluster: nftables, ufw and firewalld.
 
-The numbers in the test names refer to docs/reference/proxmox-manual.md.
+The numbers in the test names refer to tests/proxmox-manual.md.
 """
 
 from __future__ import annotations

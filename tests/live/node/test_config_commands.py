@@ -1,6 +1,6 @@
 """Commands that change a running cluster take effect on all nodes without restarting them.
 
-The numbers in the test names refer to docs/reference/proxmox-manual.md.
+The numbers in the test names refer to tests/proxmox-manual.md.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Hosts join and leave a cluster through the web interface, in a real browser.
 
-The numbers in the test names refer to docs/reference/proxmox-manual.md.
+The numbers in the test names refer to tests/proxmox-manual.md.
 """
 
 from __future__ import annotations

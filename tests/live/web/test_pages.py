@@ -127,6 +127,7 @@ def test_a_page_survives_the_restart_of_its_node(pages: Pages) -> None:
     expect(live).to_contain_text("live")
     pages.cluster.kill(1)
     expect(live).to_contain_text("does not answer")
+    expect(bar(page).get_by_text("No contact with n1")).to_be_visible()
     expect(page.get_by_role("link", name="n2")).to_be_visible()
     pages.cluster.start(1)
     expect(live).to_contain_text("live")

@@ -10,7 +10,7 @@ from typing import Literal
 import pytest
 
 from tests.harness.hosts import NamespaceHost, hosts
-from tests.harness.setup_page import SetupPage
+from tests.harness.setup_page import CTL, CURL, SetupPage
 from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
@@ -91,6 +91,18 @@ def test_the_page_in_a_browser_with_scripts(tmp_path: Path) -> None:
         tab.get_by_label("Password").wait_for()
         assert members(one) == ["hp1", "hp2"]
         assert (console, faults) == ([], [])
+
+
+def test_a_page_that_is_still_open_ends_without_a_traceback(tmp_path: Path) -> None:
+    with hosts(tmp_path, ["hp1"]) as (host,):
+        page = SetupPage(host, ("sh", "-c", 'exec "$@" 2> /run/errors', "sh", *CTL))
+        page.open()
+        stream = host.start_command(*CURL, "Sec-Fetch-Site: same-origin", "--no-buffer", f"{page.origin}/live")
+        assert stream.stdout is not None and stream.stdout.readline()
+        page.signal("TERM")
+        assert stream.wait(20) == 0
+        wait_until(lambda: host.run("pgrep", "--full", "clusterd.web.new_host", check=False).returncode == 1)
+        assert "Traceback" not in host.run("cat", "/run/errors").stdout
 
 
 def test_the_page_has_no_rights(tmp_path: Path) -> None:

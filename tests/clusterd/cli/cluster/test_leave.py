@@ -1,4 +1,4 @@
-"""Tests of `node remove` and `leave`. The numbers in the names refer to docs/reference/proxmox-manual.md."""
+"""Tests of `node remove` and `leave`. The numbers in the names refer to tests/proxmox-manual.md."""
 
 from __future__ import annotations
 
