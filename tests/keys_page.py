@@ -34,7 +34,7 @@ MEANINGS = {
         "link_mode": "`passive`: the best link; `active`: all links; `rr`: in turn",
         "netmtu knet_mtu": "upper limit of the path MTU",
         "secauth crypto_cipher crypto_hash": "cannot switch off or change the encryption",
-        "keyfile": "path of the cluster key",
+        "keyfile": "path of the cluster key, with `identity.key` beside it; ignored if both are beside this file",
         "key": "refused: the key needs its own file",
         "token": "silence after which a node is excluded",
         "token_coefficient": "added to `token` for each node above two",

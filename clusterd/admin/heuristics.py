@@ -34,8 +34,8 @@ def allow(paths: NodePaths, given: Sequence[str], confirm: Callable[[str], None]
         raise UsageError(f"{invalid[0][:200]!a} is not a printable command line with an absolute path")
     if new and not dry_run:
         if not given:
-            lines = "".join(f"  {line}\n" for line in new)
-            confirm(f"The configuration names these heuristics:\n{lines}They can read this node's keys. Allow them?")
+            lines = " and ".join(f"`{line}`" for line in new)
+            confirm(f"The configuration has the heuristics {lines}, which can read this node's keys. Allow them?")
         allow_list.write_list(allow_list.HEURISTICS, _COMMENT, [*listed, *new])
     return {"changed": [f"{line} {'would be' if dry_run else 'is'} allowed on this host" for line in new]}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
@@ -87,8 +88,17 @@ def load_for_this_host(
 
 
 def key_paths(options: NodeFiles, config: ClusterConfig) -> tuple[Path, Path]:
-    """Return the paths of the cluster key and of this node's private key."""
-    key = options.key or (Path(config.keyfile) if config.keyfile else options.config.with_name("authkey"))
+    """Return the paths of the cluster key and of this node's private key.
+
+    Any node can set `totem.keyfile`, and lost keys are restored to these paths. So it counts only on a host that is set
+    up for it: with a private key beside that file, and without both keys beside the configuration.
+    """
+    key, identity = options.config.with_name("authkey"), options.identity or options.config.with_name("identity.key")
+    if config.keyfile and not (os.path.lexists(key) and os.path.lexists(identity)):
+        named = Path(config.keyfile)
+        if os.path.lexists(options.identity or named.parent / "identity.key") and named.name:
+            key = named
+    key = options.key or key
     return key, options.identity or key.with_name("identity.key")
 
 

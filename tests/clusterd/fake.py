@@ -60,6 +60,8 @@ class FakeClient:
     def may_touch(self, path: str) -> bool:
         return True
 
+    may_read_history = may_touch
+
     def socket_counts(self) -> Any:
         return {"accepted": 1, "turned_away": 0, "garbage": 0, "slow": 0, "bugs": 0}
 

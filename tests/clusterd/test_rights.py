@@ -111,6 +111,18 @@ def test_the_socket_follows_the_table(served: ServedNode, monkeypatch: pytest.Mo
     assert wrong == []
 
 
+def test_old_versions_do_not_follow_a_file_into_apps(served: ServedNode, monkeypatch: pytest.MonkeyPatch):
+    """The history asks about the path that each version had."""
+
+    async def at(path: str, revision: int, after: str, may_read: Callable[[str], bool]) -> Any:
+        return [may_read(one) for one in ("apps/a", "a")]
+
+    monkeypatch.setattr(served.backend.past, "at", at)
+    raw = connect_as(served, monkeypatch, *CALLERS["group"])
+    raw.send({"id": 1, "op": "fs_at", "args": {"path": "apps/a", "revision": 1}})
+    assert raw.receive()["ok"] == [True, False]
+
+
 def test_the_group_loses_its_rights_and_connections_without_a_restart(
     serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch
 ):

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeGuard, cast
 
 from pydantic import ValidationError
 
+from cfs.tree.permissions import may_read_history
 from clusterd.auth.credentials import CHECK_INTERVAL, Peer, peer_of
 from clusterd.control import errors, frames
 from clusterd.control.codes import PROTOCOL
@@ -205,6 +206,9 @@ class Connection(asyncio.Protocol):
 
     def may_touch(self, path: str) -> bool:
         return self._server.authority.may_touch(self.caller, path)
+
+    def may_read_history(self, path: str) -> bool:
+        return may_read_history(self._server.authority.caller(self.caller), path)
 
     def socket_counts(self) -> SocketCounts:
         return self._server.stats.counts()

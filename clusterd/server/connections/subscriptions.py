@@ -70,6 +70,10 @@ class Client(Protocol):
         """Return True if the client may see that this path exists in the tree."""
         ...
 
+    def may_read_history(self, path: str) -> bool:
+        """Return True if the client may read what this path contained earlier."""
+        ...
+
     def socket_counts(self) -> SocketCounts:
         """Return the counters of the socket that serves this client."""
         ...

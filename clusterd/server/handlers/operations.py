@@ -194,7 +194,7 @@ _TABLE: Final = (
     _stream(ask.files.WatchFiles, _watch_files),
     _stream(ask.files.FollowTree, lambda n, r, c, i: TreeStream(c, i, n, r.known)),
     _answer_to(ask.files.FileLog, lambda n, r, c: n.past.log(r.path, r.limit, c.may_touch)),
-    _answer_to(ask.files.FilesAt, lambda n, r, c: n.past.at(r.path, r.revision, r.after, c.may_touch)),
+    _answer_to(ask.files.FilesAt, lambda n, r, c: n.past.at(r.path, r.revision, r.after, c.may_read_history)),
     _answer(ask.files.ListDiscarded, lambda n, r: n.files.discarded()),
     _answer(ask.files.ReadDiscarded, lambda n, r: n.files.read_discarded(r.id, r.path)),
     _answer(ask.files.OutcomeOf, lambda n, r: n.files.outcome(r.operation_id)),
