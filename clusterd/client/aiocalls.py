@@ -62,18 +62,23 @@ class AsyncCalls:
 
         A program that saves the id can use it after a crash to retry the write or to look up its outcome.
         """
-        async with self._refreshing:
-            hello = await self.connect()
-            now = time.monotonic()
-            if hello.log_index_is_old(now):
-                seconds = self.timeout if timeout is None else min(timeout, self.timeout)
-                pong = await self._query("ping", {}, seconds)
+        hello = await self.connect()
+        if hello.log_index_is_old(time.monotonic()):  # only then the lock, as in `_connect`
+            async with self._refreshing:
                 hello = await self.connect()
-                hello.update_log_index(pong, now)  # the index may be as old as the request
+                now = time.monotonic()
+                if hello.log_index_is_old(now):
+                    seconds = self.timeout if timeout is None else min(timeout, self.timeout)
+                    pong = await self._query("ping", {}, seconds)
+                    hello = await self.connect()
+                    hello.update_log_index(pong, now)  # the index may be as old as the request
         self._unused_id = hello.new_operation_id()
         return self._unused_id
 
     async def _connect(self) -> AsyncConnection:
+        # Not under the lock: once calls queue there, they would pass it one by one for as long as they keep coming.
+        if (connection := self._connection) is not None and not connection.is_dead():
+            return connection
         async with self._connecting:
             if self._connection is None or self._connection.is_dead():
                 self._connection = await AsyncConnection.open(

@@ -61,18 +61,23 @@ class Calls:
 
         A program that saves the id can use it after a crash to retry the write or to look up its outcome.
         """
-        with self._refreshing:
-            hello = self.connect()
-            now = time.monotonic()
-            if hello.log_index_is_old(now):
-                seconds = self.timeout if timeout is None else min(timeout, self.timeout)
-                pong = self._query("ping", {}, seconds)
+        hello = self.connect()
+        if hello.log_index_is_old(time.monotonic()):  # only then the lock, as in `_connect`
+            with self._refreshing:
                 hello = self.connect()
-                hello.update_log_index(pong, now)  # the index may be as old as the request
+                now = time.monotonic()
+                if hello.log_index_is_old(now):
+                    seconds = self.timeout if timeout is None else min(timeout, self.timeout)
+                    pong = self._query("ping", {}, seconds)
+                    hello = self.connect()
+                    hello.update_log_index(pong, now)  # the index may be as old as the request
         self._unused_id = hello.new_operation_id()
         return self._unused_id
 
     def _connect(self) -> Connection:
+        # Not under the lock: once calls queue there, they would pass it one by one for as long as they keep coming.
+        if (connection := self._connection) is not None and not connection.is_dead():
+            return connection
         with self._connecting:
             if self._connection is None or self._connection.is_dead():
                 self._connection = Connection.open(self.path, self.name, self.timeout, self.credential, self.origin)
