@@ -204,7 +204,7 @@ print(json.dumps({
             client.config_text,
             lambda: client.value("nodeip"),
             lambda: next(client.watch_log(1)),
-            lambda: client._query("value_set", {"key": "a", "data": b"x"}),
+            lambda: client._query("value_set", {"key": "app-a", "data": b"x"}),
         )
     ],
     "raw_write": attempt(lambda: client._query("fs_rm", {"path": "open", "operation_id": "0" * 32})),
