@@ -43,15 +43,16 @@ def take(browser: Browser, pages: fake.Browser, path: str, file: Path, **options
 def take_readme(browser: Browser) -> None:
     """Take the picture for README.md, and print the status that belongs to it."""
     with tempfile.TemporaryDirectory() as folder:
-        cluster = Cluster.up("picture", Path(folder, "lab"), 5)
+        cluster = Cluster.up("example", Path(folder, "lab"), 5, 2, "system.sched_rr=yes")
         try:
-            page = Pages(browser, cluster).open(color_scheme="light", viewport={"width": 1280, "height": 600})
+            page = Pages(browser, cluster).open(color_scheme="light", viewport={"width": 1280, "height": 1100})
+            page.wait_for_timeout(20_000)  # until the round trips no longer show the start
             expect(page.locator(".meter")).to_have_count(10)
             cluster.kill(3)
             expect(page.locator(".events")).to_contain_text("n3")
             expect(page.locator(".problems")).to_contain_text("n3")
             page.screenshot(path=README, full_page=True)
-            print(clusterctl("--lab", "picture", "status").stdout.decode())
+            print(clusterctl("--socket", cluster.lab.socket(1), "status").stdout.decode())
         finally:
             cluster.down()
 
