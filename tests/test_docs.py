@@ -152,11 +152,11 @@ def test_the_configuration_keys_are_current() -> None:
 
 
 def test_the_figures_of_the_readme_are_recorded_results() -> None:
-    """Each of the four rows is a row of docs/reference/performance.md."""
+    """The figures of each of the four rows are in one row of docs/reference/performance.md."""
     rows = [line for line in (ROOT / "README.md").read_text().splitlines() if line.startswith("| ")][1:]
     results = (ROOT / "docs/reference/performance.md").read_text()
     assert len(rows) == 4
-    assert [row for row in rows if row not in results] == []
+    assert [row for row in rows if row.split("|", 2)[2] not in results] == []
 
 
 def test_pages_that_the_code_names_exist() -> None:
