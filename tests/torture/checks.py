@@ -71,6 +71,7 @@ class Round:
     shown:    revisions of each client's local reads, in order.
     verdicts: node -> its verdicts.
     rings:    node -> its rings, see StatusPoller.take_results.
+    down:     node, start and end of each time without a daemon.
     """
 
     calls: list[Call]
@@ -81,6 +82,7 @@ class Round:
     watches: list[list[Watched]] = field(default_factory=list)
     paused: list[tuple[int, float, float]] = field(default_factory=list)
     rings: dict[int, dict[RingId, tuple[float, float]]] = field(default_factory=dict)
+    down: list[tuple[int, float, float]] = field(default_factory=list)
 
 
 class HistoryChecker:
@@ -116,7 +118,8 @@ class HistoryChecker:
             votes_needed=len(self._nodes) // 2 + 1,
         )
         for call in seen.calls:
-            ended.check_deadline(call, paused(seen.paused, call) + LATE)
+            if not paused(seen.down, call):  # otherwise, its client waits for the next daemon, as long as it likes
+                ended.check_deadline(call, paused(seen.paused, call) + LATE)
         store.check(history)
         self._check_nodes(history, disks, stores)
         self._check_local_reads(history, seen.shown)

@@ -30,6 +30,7 @@ class Faults:
 
     log:    called with a line for each fault.
     paused: node, start and end (clock()) of each SIGSTOP.
+    down:   the same for each time from the end of a daemon until its restart.
     done:   the number of faults of each kind that took effect.
     """
 
@@ -40,6 +41,7 @@ class Faults:
         self._helpers: list[threading.Thread] = []
         self.lives: Counter[int] = Counter()
         self.paused: list[tuple[int, float, float]] = []
+        self.down: list[tuple[int, float, float]] = []
         self.done: Counter[str] = Counter()
         self.refused: Counter[str] = Counter()
 
@@ -105,20 +107,23 @@ class Faults:
 
     # processes and their disks
 
-    def _restart(self, node: int) -> None:
+    def _restart(self, node: int, since: float) -> None:
+        self.down.append((node, since, clock()))
         self.start_node(node)
         self._away.discard(node)
 
     def _kill(self, node: int) -> Callable[[], None]:
         self._away.add(node)
         self._monitor.on_stop(node)
+        since = clock()
         self._testbed.send(node, signal.SIGKILL)
         self._testbed.wait_end(node, LEAVE)
-        return lambda: self._restart(node)
+        return lambda: self._restart(node, since)
 
     def _shut_down(self, node: int) -> Callable[[], None]:
         self._away.add(node)
         self._monitor.on_stop(node)
+        since = clock()
         self._testbed.send(node, signal.SIGTERM)
         status = self._testbed.wait_end(node, LEAVE)
         unborn = status == -signal.SIGTERM and self._testbed.has_logged_nothing(
@@ -126,7 +131,7 @@ class Faults:
         )  # the interpreter was still starting
         if status != 0 and not unborn:
             raise Broken(f"node {node} did not leave cleanly within {LEAVE:g} s after SIGTERM: exit code {status}")
-        return lambda: self._restart(node)
+        return lambda: self._restart(node, since)
 
     def _stop(self, node: int) -> Callable[[], None]:
         self._away.add(node)

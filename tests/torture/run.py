@@ -228,7 +228,9 @@ class Torture:
             [self._all_changes(watcher) for watcher in self._watchers],
             [*self.faults.paused, *((0, since, to) for since, to in self._stalls.take_stalls())],
             {node: rings for node, (_, _, rings) in results.items()},
+            list(self.faults.down),
         )
+        self.faults.down.clear()
         self.faults.paused.clear()
         kept = self._write_history(folder, seen, read)
         self.checker.check_round(seen, read, self._disks, stores)
