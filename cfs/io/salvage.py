@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import sqlite3
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import count
@@ -25,6 +25,8 @@ from cfs.log.dropped_tail import DiscardedEntry, entries_written
 from cfs.log.records import START, EpochRecord, Lineage, LogPosition, LogRecord, RecordKind, highest_level
 from cfs.tree.digest import LARGE_BYTES, make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry, StateImage
+from cfs.tree.guests import parse_guest_path
+from cfs.tree.operations import Operation, Result
 from cfs.tree.paths import parent
 
 _NAMED = 5  # paths in a sentence
@@ -99,8 +101,12 @@ def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
     """
     if database.content is not None:
         base = database.content
-        what = _name(database.lost) if database.lost else "some files"
-        loss = f"the database is damaged: {what} may be missing or outdated"
+        applied = [record for record in log.intact() if record.index <= base.position.index]
+        added = fill_from_log(base.state, applied, log.following(base.position))
+        missing = set(database.lost) - added
+        loss = f"the database is damaged: {_name(missing) if missing else 'some files'} may be missing or outdated"
+        if added:
+            loss += f" (taken from the log: {_name(added)})"
     else:
         base = _guess_state(database, log)
         loss = "the database is lost: any file may be missing or outdated, and writes that were refused may appear"
@@ -108,6 +114,57 @@ def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
             loss = "no file is readable: the tree will be empty"
     _add_parents(base.state, [*base.state.entries, *database.lost])
     return replace(_continue(base, log), loss=loss, partial=True)
+
+
+def fill_from_log(state: StateImage, applied: Iterable[LogRecord], tail: Iterable[LogRecord]) -> set[str]:
+    """Add the entries that the log has written and that `state` lacks, and return their paths.
+
+    The log holds requests, not results. A write is left out if it is known to have been refused, or if it contradicts
+    an entry of `state`. Parent directories are not created.
+
+    applied: the readable records that `state` should contain.
+    tail:    the records that follow. Their conditions reveal the revisions that lost entries had.
+    """
+    refused = {ident for ident, result in state.outcomes.items() if not Result.decode(result).ok}
+    accepted = [one for one in applied if not any(operation.id in refused for operation in _operations([one]))]
+    guests = {guest.number for path in state.entries if (guest := parse_guest_path(path))}
+    used = {entry.created for entry in state.entries.values()}
+    expected = {path: one for path, one in sorted(_conditions(tail)) if 0 < one <= state.revision and one not in used}
+    unused, added = _unused_numbers(used | set(expected.values())), set[str]()
+    for path, written in entries_written(accepted).items():
+        guest = parse_guest_path(path)
+        if written.data is None or not path or path in state.entries or _is_below_file(state, path):
+            continue
+        if guest is not None and guest.number in guests:  # it could run twice
+            continue
+        revision = expected[path] if path in expected and expected[path] not in used else next(unused)
+        state.revision = max(state.revision, revision)
+        state.entries[path] = _make_entry(written, revision, state.limits.level)
+        guests.update([guest.number] if guest else [])
+        used.add(revision)
+        added.add(path)
+    return added
+
+
+def _operations(records: Iterable[LogRecord]) -> list[Operation]:
+    return [Operation.decode(record.body) for record in records if record.kind is RecordKind.OPERATION]
+
+
+def _conditions(records: Iterable[LogRecord]) -> Iterator[tuple[str, int]]:
+    for operation in _operations(records):
+        yield from operation.conditions
+        yield from ((one.path, one.condition) for one in (operation, *operation.parts) if one.condition)
+
+
+def _is_below_file(state: StateImage, path: str) -> bool:
+    while path := parent(path):
+        if path in state.entries and not state.entries[path].is_directory:
+            return True
+    return False
+
+
+def _unused_numbers(used: Collection[int]) -> Iterator[int]:
+    return (number for number in count(1) if number not in used)
 
 
 def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
@@ -124,9 +181,8 @@ def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
             for below in [one for one in state.entries if one == path or one.startswith(f"{path}/")]:
                 del state.entries[below]
         elif written.data is not None and path:
-            kind = DIRECTORY if written.type == "dir" else FILE
             state.revision += 1
-            state.entries[path] = _make_entry(written, kind, state.revision, limits.level)
+            state.entries[path] = _make_entry(written, state.revision, limits.level)
     epochs = [EpochRecord.decode(record.body) for record in records if record.kind is RecordKind.EPOCH]
     unknown_origin = [replace(one, ring_id=START.epoch, first_index=0, holders=()) for one in epochs[:1]]
     return DatabaseContent(state, position, Lineage((*unknown_origin, *epochs[-1:])))
@@ -138,8 +194,7 @@ def _add_parents(state: StateImage, paths: list[str]) -> None:
     The new directories get unused revision numbers from the past where possible. New numbers would raise the tree's
     revision, and the conditional writes that follow in the log would then fail.
     """
-    used = {entry.created for entry in state.entries.values()}
-    unused = (number for number in count(1) if number not in used)
+    unused = _unused_numbers({entry.created for entry in state.entries.values()})
     for path in paths:
         while path := parent(path):
             if path not in state.entries or not state.entries[path].is_directory:
@@ -148,11 +203,11 @@ def _add_parents(state: StateImage, paths: list[str]) -> None:
                 state.entries[path] = make_entry(path, DIRECTORY, b"", revision=inode, created=inode, mtime=0, writer=0)
 
 
-def _make_entry(written: DiscardedEntry, kind: int, revision: int, level: int) -> Entry:
+def _make_entry(written: DiscardedEntry, revision: int, level: int) -> Entry:
     data = bytes(written.data or b"")
     return make_entry(
         written.path,
-        kind,
+        DIRECTORY if written.type == "dir" else FILE,
         data,
         revision=revision,
         created=revision,

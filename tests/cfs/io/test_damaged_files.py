@@ -11,7 +11,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import product
 from pathlib import Path
 
@@ -19,7 +19,11 @@ import pytest
 
 from cfs.io import logfile
 from cfs.io.discarded import FOLDER, list_discarded, quarantine_tail, read_contents
+from cfs.io.salvage import fill_from_log, salvage
 from cfs.log.records import START
+from cfs.tree.digest import make_entry
+from cfs.tree.entries import FILE, StateImage
+from cfs.tree.operations import Code, Result
 from tests.cfs import arbitrated
 from tests.cfs.arbitrated import ArbitratedCluster
 from tests.cfs.building import put, records, whole
@@ -247,6 +251,39 @@ def test_damaged_row_is_repaired_from_an_incomplete_log() -> None:
         flip_bit(database, database.read_bytes().rindex(scene.written["new3"]))
         scene.start()
         assert scene.cluster.settled() and not scene.missing()
+
+
+@pytest.mark.parametrize("page", [None, 2, 3, 4, 5, 6, 7])
+def test_rows_that_the_database_has_lost_are_taken_from_the_log(page: int | None, tmp_path: Path) -> None:
+    """The origin of the log is unknown. page: the one that is zeroed; None cuts the file in half."""
+    cluster = Cluster(1, 1, start=False, strict=False)
+    scene = Scene(cluster, tmp_path)
+    start_on_files(cluster, tmp_path)
+    assert cluster.run_until(cluster.settled, 5.0)
+    for prefix in "abcdefghij":
+        scene.write(prefix * 2)
+    scene.end(clean=True)
+    database = scene.find(1, "tree.db")
+    data, size = database.read_bytes(), 4096
+    start = len(data) // 2 if page is None else (page + 2) * size
+    database.write_bytes(data[:start] if page is None else data[:start] + bytes(size) + data[start + size :])
+    found = salvage(database.parent, None).image.state.entries
+    assert {path: bytes(entry.data) for path, entry in found.items()} == scene.written
+    assert len({entry.created for entry in found.values()}) == len(found)
+
+
+def test_the_log_adds_no_refused_write_and_no_second_file_of_a_guest() -> None:
+    guest, moved = "nodes/a/qemu-server/100.conf", "nodes/b/qemu-server/100.conf"
+    writes = [put("refused"), put("file/below"), put(moved), put("lost"), replace(put("lost"), condition=6)]
+    log = records(writes)
+    kept = {
+        path: make_entry(path, FILE, b"x", revision=number, created=number, mtime=0, writer=1)
+        for number, path in enumerate((guest, "file"), 1)
+    }
+    state = StateImage(4, 9, entries=kept, outcomes={writes[0].id: Result(Code.CONFLICT, 1).encode()})
+    fill_from_log(state, log[:4], log[4:])
+    assert state.entries.keys() == {guest, "file", "lost"}
+    assert (state.entries["lost"].revision, state.revision) == (6, 9)  # the conditional write that follows succeeds
 
 
 def test_older_node_refuses_to_recover_while_a_damaged_one_has_later_writes() -> None:
