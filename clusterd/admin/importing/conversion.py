@@ -54,6 +54,7 @@ def convert(edits: LineEdits, find_host_name: FindHostName) -> list[Problem]:
     Return the remaining problems, excluding those that `load_config` will detect anyway.
     """
     totem, nodes = edits.root.merged("totem"), edits.root.merged("nodelist").named("node")
+    _remove_ring_numbers(edits, totem)
     problems = _remove_ignored(edits, edits.root, Root)
     _convert_totem(edits, totem)
     interfaces = _convert_interfaces(edits, totem)
@@ -66,11 +67,22 @@ def convert(edits: LineEdits, find_host_name: FindHostName) -> list[Problem]:
     return problems
 
 
+def _remove_ring_numbers(edits: LineEdits, totem: Section) -> None:
+    """Remove each `ringnumber` that clusterd would take for a `linknumber`, unlike corosync 3."""
+    for section in totem.named("interface"):
+        numbers = [key for key in section.keys if key.name == "linknumber"]
+        old = [key for key in numbers if edits.spelling(key) == "ringnumber"]
+        effect = "; the ports and other settings of this section belong to link 0" if old == numbers else ""
+        for key in old:
+            if key.value != "0" or len(numbers) > 1:
+                edits.remove(key, f"corosync 3 ignores it{effect}", "ringnumber")
+
+
 def _remove_ignored(edits: LineEdits, section: Section, model: type[SectionModel]) -> list[Problem]:
     """Remove unknown, obsolete and overridden settings from this section and its subsections."""
     problems, known = [], SECTIONS.get(model, {})
-    last, seen = {key.name: key for key in section.keys}, set[str]()
-    for key in section.keys:
+    last, seen = {key.name: key for key in edits.keys(section)}, set[str]()
+    for key in edits.keys(section):
         if "." in key.name and not model.has_key(key.name):  # corosync reads it as a path
             problems.append(Problem(key.line, f"{key.name} is a path; write each part before a dot as a section"))
         elif not model.has_key(key.name):

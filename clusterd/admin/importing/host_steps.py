@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import socket
 import time
 from abc import abstractmethod
@@ -23,7 +22,6 @@ from clusterd.admin.processes import service
 from clusterd.admin.report import Report
 from clusterd.client import Conflict, Failed
 from clusterd.config.schema import ClusterConfig
-from clusterd.config.version import with_version
 from clusterd.host import resolver
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths
@@ -118,7 +116,7 @@ class HostChangeover(Changeover):
         return old_config.convert_back(current.text, original)
 
     def describe(self) -> None:
-        digest = hashlib.sha256(with_version(self.read_old_config(), 0)).hexdigest()
+        digest = old_config.digest_of(self.read_old_config())
         self.lockstep.add_facts(version=__version__, config=digest, begun=self.interrupted or self.is_cleared())
 
     def commit_facts(self) -> None:

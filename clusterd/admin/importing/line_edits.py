@@ -28,6 +28,10 @@ class LineEdits:
         """Return the original keys of a section that have not been removed."""
         return [key for key in section.keys if key.line in self._lines]
 
+    def spelling(self, key: Key) -> str:
+        """Return the name of a key as the file has it. The parser replaces an obsolete one."""
+        return self._lines[key.line].partition(b":")[0].strip().decode(errors="replace")
+
     def note(self, line: int, sentence: str) -> None:
         self.notes.append(Problem(line, sentence))
 
@@ -48,12 +52,15 @@ class LineEdits:
             if key.name == name:
                 self.remove(key, reason)
 
-    def remove(self, part: Key | Section, reason: str) -> None:
-        """Remove a key or a whole section. The note omits values, because one of them may be a secret."""
+    def remove(self, part: Key | Section, reason: str, name: str = "") -> None:
+        """Remove a key or a whole section. The note omits values, because one of them may be a secret.
+
+        name: what the note calls it, if not by its own name.
+        """
         last, what = (part.end, "the section ") if isinstance(part, Section) else (part.line, "")
         for line in range(part.line, last + 1):
             self._lines.pop(line, None)
-        self.note(part.line, f"remove {what}{part.name}, because {reason}")
+        self.note(part.line, f"remove {what}{name or part.name}, because {reason}")
 
     def split_before(self, section: Section, key: Key, reason: str) -> None:
         """Split a top-level section into two sections of the same name. The second one starts at `key`."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import ipaddress
 import os
 import re
@@ -52,6 +54,14 @@ def convert(text: bytes, identities: Mapping[NodeId, str], names: Mapping[NodeId
         if identity := identities.get(int(amend.last_value(section, "nodeid"))):
             draft.set(draft.sections("nodelist", "node")[at], "identity", identity)
     return increment_version(draft.text)
+
+
+def digest_of(text: bytes) -> str:
+    """Return a digest that is equal for files from which the same configuration results, apart from its version."""
+    with contextlib.suppress(ConfigError):  # `try_conversion` reports it
+        conversion.convert(edits := LineEdits(text, str(CONFIG)), lambda *_: None)
+        text = edits.render()[0]
+    return hashlib.sha256(with_version(text, 0)).hexdigest()
 
 
 def try_conversion(text: bytes, names: Mapping[NodeId, str], findings: Findings) -> ClusterConfig | None:

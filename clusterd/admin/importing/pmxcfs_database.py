@@ -23,6 +23,7 @@ from typing import NamedTuple
 from cfs.limits import PATH_BYTES, Limits
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry
+from cfs.tree.guests import parse_guest_path
 from cfs.tree.operations import Code
 from cfs.tree.paths import check_path
 from clusterd.admin.importing.findings import Findings
@@ -122,7 +123,17 @@ def read_entries(path: Path, findings: Findings) -> list[Entry]:
                 mtime=min(max(row.mtime, 0), _LAST_SECOND) * _NANOSECONDS,
                 writer=row.writer if 0 <= row.writer <= MAX_NODE_ID else 0,
             )
+    _check_guests(entries.values(), findings)
     return list(entries.values())
+
+
+def _check_guests(entries: Iterable[Entry], findings: Findings) -> None:
+    """Refuse a guest number that has two files, because both nodes would start that guest."""
+    first: dict[int, str] = {}
+    for path in sorted(entry.path for entry in entries if not entry.is_directory):
+        if (guest := parse_guest_path(path)) and first.setdefault(guest.number, path) != path:
+            text = f"guest {guest.number} has two files: /etc/pve/{first[guest.number]} and /etc/pve/{path}"
+            findings.refuse(Failed(text, "copy the one that is not in use to a place outside /etc/pve, and delete it"))
 
 
 def _find_path(rows: Mapping[int, _Row], inode: int) -> str | None:

@@ -61,6 +61,12 @@ def in_totem(lines: str) -> dict[str, str]:
             "also for link 0",
             {"totem.interface.0.mcastport": "7"},
         ),
+        (
+            in_totem("interface {\nringnumber: 0\nmcastport: 6000\n}\ninterface {\nringnumber: 1\nmcastport: 7000\n}"),
+            11,
+            "remove ringnumber, because corosync 3 ignores it",
+            {"totem.interface.0.mcastport": "7000", "totem.interface.1.mcastport": None},
+        ),
         ({"    cluster_name: office\n": ""}, 2, "add cluster_name", {"totem.cluster_name": "imported"}),
         ({"        name: hp1\n": ""}, 11, "add name: hp1", {"nodelist.node.1.name": "hp1"}),
         ({"127.0.0.2\n        name: hp2": "b.lan"}, 16, "add name: b.lan", {"nodelist.node.2.name": "b.lan"}),
@@ -120,3 +126,9 @@ def test_a_shorter_timeout_is_announced() -> None:
 def test_corosync_numbers_a_node_by_its_address(high_bit: str, expected: int) -> None:
     changes = {**in_totem(f"clear_node_high_bit: {high_bit}"), "127.0.0.2": "192.168.0.2", "        nodeid: 2\n": ""}
     assert old_config.list_corosync_ids(edit(changes)) == [1, expected]
+
+
+def test_files_that_differ_only_in_what_is_removed_count_as_the_same() -> None:
+    one, other = (edit(in_totem(f"interface {{\nbindnetaddr: 10.0.0.{n}\n}}\nnodeid: {n}")) for n in (1, 2))
+    assert old_config.digest_of(one) == old_config.digest_of(other)
+    assert old_config.digest_of(one) != old_config.digest_of(one.replace(b"office", b"lab"))

@@ -105,3 +105,13 @@ def test_a_row_that_cannot_be_stored_is_named(tmp_path: Path, change: str, probl
     database.close()
     assert pmxcfs.read_entries(path, findings := Findings()) == ENTRIES[:2]
     assert [problem in found["text"] for found in findings.problems] == [True]
+
+
+def test_a_guest_number_on_two_nodes_is_refused(tmp_path: Path) -> None:
+    folders = ["nodes", "nodes/a", "nodes/b", "nodes/a/qemu-server", "nodes/b/lxc"]
+    entries = [entry(path, None, number) for number, path in enumerate(folders, 2)]
+    entries += [entry("nodes/a/qemu-server/100.conf", b"", 8), entry("nodes/b/lxc/100.conf", b"", 9)]
+    pmxcfs.write_entries(tmp_path / "config.db", 9, entries)
+    pmxcfs.read_entries(tmp_path / "config.db", findings := Findings())
+    (problem,) = findings.problems
+    assert "nodes/a/qemu-server/100.conf" in problem["text"] and "nodes/b/lxc/100.conf" in problem["text"]
