@@ -31,6 +31,7 @@ from cfs.io import generations
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
+from clusterd.config.version import increment_version
 from clusterd.records import key_files, prepared, removed_nodes, trial_record
 from clusterd.state import last_config
 from clusterd.state.config_files import NodeFiles, key_paths, read_config
@@ -309,9 +310,12 @@ def _read_last_config(state: Path) -> ClusterConfig | None:
 def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
     """Return True if the configuration `text` is valid but looks like a corrupted copy of the previous one, `last`.
 
-    A configuration that the cluster has agreed on never counts as corrupted.
+    A configuration that the cluster has agreed on never counts as corrupted. Nor does one with the next
+    config_version, although that may differ in a single bit.
     """
     if last.rstrip(b"\n") == text.rstrip(b"\n") or not is_damaged_copy(text, last):
+        return False
+    if text == increment_version(last):
         return False
     agreed = _StateDirectory(state, None).read(prepared.NAME)
     return agreed is None or text not in prepared.decode(strip_checksum(agreed)).texts
