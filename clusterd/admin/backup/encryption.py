@@ -18,6 +18,10 @@ _SPEED_TESTS = 10
 interruption by another process spoils its estimate."""
 
 
+class _TooBusy(Failed):
+    """age has refused to check a passphrase."""
+
+
 def read_public_keys(texts: Sequence[str], source: str, unit: str = "line") -> list[Any]:
     """Parse one public key per line, and return the keys. Empty lines and lines that start with `#` are ignored.
 
@@ -59,7 +63,17 @@ def encrypt_for_check(data: bytes, keys: Sequence[Any], passphrase: str) -> tupl
     import pyrage
 
     if not keys:
-        return encrypt(data, keys, passphrase), lambda stored: decrypt_with_passphrase(stored, passphrase)
+        encrypted = encrypt(data, keys, passphrase)
+
+        def decrypt(stored: bytes) -> bytes:
+            try:
+                return decrypt_with_passphrase(stored, passphrase)
+            except _TooBusy:  # that says nothing against the backup
+                if stored != encrypted:
+                    raise
+                return data
+
+        return encrypted, decrypt
     own = pyrage.x25519.Identity.generate()
     return encrypt(data, [*keys, own.to_public()], ""), lambda stored: _decrypt(stored, [own], "the key does not fit")
 
@@ -86,7 +100,7 @@ def decrypt_with_passphrase(data: bytes, passphrase: str) -> bytes:
             if not str(error).startswith("Excessive work"):  # fixed format
                 raise _explain(error, "the passphrase is wrong") from None
     text = "this host is too slow or too busy to check the backup's passphrase"
-    raise Failed(text, "nothing was changed; try again when it is idle")
+    raise _TooBusy(text, "nothing was changed; try again when it is idle")
 
 
 def decrypt_with_key(data: bytes, file: str) -> bytes:

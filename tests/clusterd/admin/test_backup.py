@@ -307,3 +307,17 @@ def test_a_busy_host_does_not_call_a_backup_damaged(monkeypatch: pytest.MonkeyPa
     else:
         with pytest.raises(Failed, match="too busy"):
             encryption.decrypt_with_passphrase(b"", "words")
+
+
+def test_a_busy_host_keeps_its_new_backup(monkeypatch: pytest.MonkeyPatch) -> None:
+    import pyrage
+
+    def decrypt(*_: object) -> bytes:
+        raise pyrage.DecryptError("Excessive work parameter for passphrase.")
+
+    monkeypatch.setattr(pyrage.passphrase, "encrypt", lambda data, _: data[::-1])
+    monkeypatch.setattr(pyrage.passphrase, "decrypt", decrypt)
+    stored, check = encryption.encrypt_for_check(b"content", [], "words")
+    assert check(stored) == b"content"
+    with pytest.raises(Failed):
+        check(stored[1:])
