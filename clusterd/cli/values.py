@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -46,7 +47,7 @@ class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
         """Return the matching values. Errors are not reported, because the user is still typing."""
         from click.shell_completion import CompletionItem
 
-        if self is LOCAL_FILE:
+        if self in (LOCAL_FILE, NEW_FILE):
             return [CompletionItem(incomplete, type="file")]
         try:
             found = sorted(self.complete(ctx.obj, incomplete)) if self.complete else []
@@ -107,11 +108,46 @@ def _lab_nodes(ui: Terminal, typed: str) -> list[str]:
     return [word for ident in (lab.ids if lab else ()) for word in (str(ident), f"n{ident}")]
 
 
+def _new_file(text: str) -> str:
+    if text in _VERBS and not os.path.isdir(text):  # Path.is_dir raises PermissionError
+        raise ValueError(f"expected a file, not a subcommand; for a file of this name, write ./{text}")
+    return text
+
+
+def tree_path(text: str) -> str:
+    """Return a path of the cluster's file tree, which may be given as it appears in the mount."""
+    return text.removeprefix(_MOUNT) or "/" if f"{text}/".startswith(f"{_MOUNT}/") else text
+
+
+_MOUNT = "/etc/pve"
+_VERBS = [
+    "add",
+    "check",
+    "create",
+    "delete",
+    "help",
+    "info",
+    "list",
+    "ls",
+    "make",
+    "new",
+    "now",
+    "remove",
+    "restore",
+    "rm",
+    "run",
+    "show",
+    "start",
+    "status",
+    "verify",
+]
 SECONDS = Value(parse_seconds)
 REVISION = number(0, 2**63 - 1)
 LOCAL_FILE = Value()
 """A file or directory on this host. The shell completes it."""
-TREE_PATH = Value(complete=_tree_paths)
+NEW_FILE = Value(_new_file)
+"""The same for a file that the command creates. A word that looks like a subcommand is refused."""
+TREE_PATH = Value(tree_path, _tree_paths)
 """A path in the cluster's file tree."""
 MEMBER = Value(complete=_members)
 """The name, id or address of a node of the cluster."""

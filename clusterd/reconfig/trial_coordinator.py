@@ -125,7 +125,10 @@ class TrialCoordinator:
     def rollback_text(self) -> bytes:
         """Return the text to propose for a rollback. Raises Refused if no trial is open."""
         if not self.trial.is_open:
-            raise Refused("no unconfirmed change to undo")
+            raise Refused(
+                "no unconfirmed change to undo: `clusterctl log` shows the confirmed ones, "
+                "and `clusterctl config edit` can revert them"
+            )
         return with_version(self.trial.record.previous, self._active_config.config.config_version + 1)
 
     # -- events ----------------------------------------------------------------------------------------------

@@ -12,7 +12,7 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error
 from clusterd.cli.steps import prompt_new_secret, read_secret
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import LOCAL_FILE, number
+from clusterd.cli.values import LOCAL_FILE, NEW_FILE, number
 from clusterd.client import UsageError
 from clusterd.text import plural, printable
 
@@ -20,7 +20,7 @@ _UNSIGNED = "not signed, because the certificate authority is missing or must be
 
 
 @command
-@argument("file", "new file, `-` for stdout, or directory for dated files", LOCAL_FILE)
+@argument("file", "new file, `-` for stdout, or directory for dated files", NEW_FILE)
 @click.option("--key", metavar="KEY", multiple=True, help="encrypt for this public key (age1... or ssh-...)")
 @click.option("--keys", metavar="FILE", type=LOCAL_FILE, help="encrypt for the public keys in this file")
 @options.secret_file("passphrase", "the passphrase")

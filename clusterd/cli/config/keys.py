@@ -12,7 +12,7 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.output import write_stderr
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import LOCAL_FILE
+from clusterd.cli.values import NEW_FILE
 
 
 @command
@@ -29,7 +29,7 @@ def rotate(ui: Terminal, dry_run: bool) -> None:
 
 
 @command
-@argument("file", "file to create; it must not exist", LOCAL_FILE)
+@argument("file", "file to create; it must not exist", NEW_FILE)
 @options.dry_run
 def keygen(ui: Terminal, file: str, dry_run: bool) -> None:
     """Write a new cluster key to a file.

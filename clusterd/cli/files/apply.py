@@ -17,7 +17,7 @@ from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import read_content
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import LOCAL_FILE
+from clusterd.cli.values import LOCAL_FILE, tree_path
 from clusterd.client import Failed, UsageError
 from clusterd.text import plural
 
@@ -70,17 +70,17 @@ def _parse(words: list[str], conditions: dict[str, int], parts: list[dict[str, A
     """
     match words:
         case ["if", path, revision] if revision.isascii() and revision.isdigit():
-            conditions[path.strip("/")] = int(revision)
+            conditions[tree_path(path).strip("/")] = int(revision)
         case ["put", path, file]:
-            parts.append({"op": "put", "path": path, "data": Path(file).read_bytes()})
+            parts.append({"op": "put", "path": tree_path(path), "data": Path(file).read_bytes()})
         case ["mkdir", path]:
-            parts.append({"op": "mkdir", "path": path})
+            parts.append({"op": "mkdir", "path": tree_path(path)})
         case ["mv", path, to]:
-            parts.append({"op": "mv", "path": path, "to": to})
+            parts.append({"op": "mv", "path": tree_path(path), "to": tree_path(to)})
         case ["rm", "-r", path]:
-            parts.append({"op": "rm", "path": path, "recursive": True})
+            parts.append({"op": "rm", "path": tree_path(path), "recursive": True})
         case ["rm", path]:
-            parts.append({"op": "rm", "path": path})
+            parts.append({"op": "rm", "path": tree_path(path)})
         case [word, *_] if word in _WORDS:
             raise ValueError(f"expected `{_WORDS[word]}`")
         case _:

@@ -11,7 +11,7 @@ from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import print_data
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import LOCAL_FILE, Value, completion_client
+from clusterd.cli.values import LOCAL_FILE, Value, completion_client, tree_path
 from clusterd.client import UsageError
 from clusterd.text import plural, printable
 
@@ -60,7 +60,7 @@ def discarded(
     from clusterd.admin.files.restoring import restore_quarantined
     from clusterd.jobs import quarantine
 
-    paths, restore = [path.strip("/") for path in given], restore or everything
+    paths, restore = [tree_path(path).strip("/") for path in given], restore or everything
     if ident is None and (restore or to or overwrite):
         raise UsageError("fs discarded: missing argument ID", "to list all ids, run `clusterctl fs discarded`")
     if restore and to:

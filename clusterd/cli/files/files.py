@@ -24,7 +24,7 @@ from clusterd.text import label_list, plural, printable
 if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, Written
 
-_PATH_HELP = "path in the cluster's file tree; a leading / is optional"
+_PATH_HELP = "path below /etc/pve, with or without that prefix"
 path_argument = argument("path", _PATH_HELP, TREE_PATH)
 optional_path = argument("path", _PATH_HELP, TREE_PATH, required=False, default="")
 _file = argument("file", "file with the new content; stdin if omitted or `-`", LOCAL_FILE, required=False)
