@@ -85,7 +85,9 @@ def outcome_error(operation: Operation, result: Result) -> Refused | OutcomeUnkn
         case Code.NAME_INVALID:
             return NameInvalid(f"{operation.to and operation.to + ' or '}{path or 'the root'}: invalid name")
         case Code.NO_SPACE:
-            return NoSpace(f"{path}: the tree is full (limit: {result.detail})")
+            return NoSpace(
+                f"{path}: the tree is full (limit: {result.detail}); `clusterctl status` shows what fills it"
+            )
         case Code.STAGING_GONE:
             return StagingGone(f"{path or operation.staging.hex()}: the upload is incomplete; upload the file again")
         case Code.INVALID if operation.kind is Kind.STAGE:

@@ -36,9 +36,17 @@ def store(facts: NodeFacts) -> Result:
     if last["damage"] is not None:
         text = f"damaged on {when}, {'but' if last['repaired'] else 'and not'} repaired: {printable(last['damage'])}"
         return (warning if last["repaired"] else problem)(text, "Check the disk and the memory of this host")
-    if time.time() - last["time"] > _OVERDUE:
+    if abs(time.time() - last["time"]) > _OVERDUE:
         return warning(f"last read back from disk on {when}", _DEEP)
     return ok(f"read back from disk on {when}: no damage")
+
+
+def capacity(facts: NodeFacts) -> Result | None:
+    """Report how full the tree is. The daemon reports a shortage as a problem."""
+    if facts.status is None or "max_bytes" not in (found := facts.status["store"]):
+        return None
+    size = f"{format_size(found['bytes'])} of {format_size(found['max_bytes'])}"
+    return ok(f"the files use {size}, and {found['entries']:,} of {found['max_entries']:,} entries")
 
 
 def speed(facts: NodeFacts) -> Result:
@@ -58,7 +66,7 @@ def speed(facts: NodeFacts) -> Result:
     text = f"an fsync takes {typical * 1000:.1f} ms (longest: {worst * 1000:.1f} ms)"
     if typical < _GOOD:
         return ok(text)
-    advice = "Move the state directory to an SSD without other load: every write waits for an fsync"
+    advice = f"Every write waits for an fsync: move {state} to an SSD without other load, by a mount and not by a link"
     return warning(f"{text}; it should take less than {_GOOD * 1000:.0f} ms", advice)
 
 

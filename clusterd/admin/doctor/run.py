@@ -53,6 +53,7 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("scheduling", daemon.realtime),
     ("memory", daemon.memory),
     ("store", disk.store),
+    ("capacity", disk.capacity),
     ("disk speed", disk.speed),
     ("disk space", disk.space),
     ("programs", services.programs),

@@ -201,6 +201,7 @@ class StoreInfo(TypedDict):
     level:        the store level in use (cfs/limits.py). Older daemons omit it.
     verified:     the result of the last check of the store's files on disk; None if they have not been checked yet.
     copies:       the number of members that store each write; 0 while nothing can be written. Older daemons omit it.
+    max_entries, max_bytes: the limits of `entries` and `bytes`. Older daemons omit them.
     """
 
     state: str
@@ -220,6 +221,8 @@ class StoreInfo(TypedDict):
     level: NotRequired[int]
     verified: NotRequired[Verification | None]
     copies: NotRequired[int]
+    max_entries: NotRequired[int]
+    max_bytes: NotRequired[int]
 
 
 class SocketCounts(TypedDict):

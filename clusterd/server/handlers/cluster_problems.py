@@ -15,6 +15,7 @@ from clusterd.health.problems import FailedLink, NodeReport
 from clusterd.node.node import Node
 from clusterd.paths import RENAMING, moving_lease, sleep_path
 from clusterd.reconfig.timeout_policy import estimate_rotation
+from clusterd.server.handlers.capacity_check import CapacityCheck
 from clusterd.server.handlers.device import device_status
 from clusterd.server.handlers.onsets import Onsets
 from transport.core import Log
@@ -72,6 +73,7 @@ class ClusterProblems:
         self._from_clocks: list[Problem] = []
         self._own_onsets, self._onsets = Onsets(), Onsets()  # of this node's report, and of the whole list
         self._tolerant_at = now()  # when as much could last fail as the votes allow
+        self._capacity = CapacityCheck()
         self._updates = 0
         self._published = b""
         self._logged: set[str] = set()
@@ -127,6 +129,8 @@ class ClusterProblems:
             shared = [one for one in shared if one["code"] != "disk_error"]
         if missing := device_summary.witness_problem(status, self._repair_hint()):
             found.append(missing)
+        if full := self._capacity.find_problem(self._node.replica.state):
+            found.append(full)
         if unplaced := site_problem(status):
             found.append(unplaced)
         if (fewer := tolerance_problem(status)) is None:

@@ -223,6 +223,8 @@ class NodeViews:
             "digest": status.digest.hex(),
             "entries": status.entries,
             "bytes": status.bytes,
+            "max_entries": self._node.replica.state.limits.entries,
+            "max_bytes": self._node.replica.state.limits.total_bytes,
             "durable_revision": status.durable_revision,
             "durable_on": list(status.durable_on),
             "durability": status.durability,

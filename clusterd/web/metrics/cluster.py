@@ -38,6 +38,10 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
         gauge("clusterd_uptime_seconds", "Time since the start of this node's daemon.", node["uptime_s"]),
         gauge("clusterd_store_writable", "1 if files in /etc/pve can be changed on this node.", store["writable"]),
         gauge("clusterd_store_revision", "Number of changes of the files so far.", store["revision"]),
+        gauge("clusterd_store_bytes", "Total size of the files.", store["bytes"]),
+        gauge("clusterd_store_max_bytes", "Limit of the total size of the files.", store.get("max_bytes")),
+        gauge("clusterd_store_entries", "Number of files and directories.", store["entries"]),
+        gauge("clusterd_store_max_entries", "Limit of the number of files and directories.", store.get("max_entries")),
         counter("clusterd_loop_held_seconds_total", "Time during which slow code or disks blocked the daemon.", held),
         gauge(
             "clusterd_certificate_end_seconds", "Unix time at which this node's certificate expires.", certificate_end
