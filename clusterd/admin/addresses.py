@@ -56,6 +56,8 @@ def _own(link: int, address: str, ip_version: str) -> str:
     named = "" if ip == address else f" (the address of {address})"
     if not resolver.is_local(ip):
         raise UsageError(f"--link{link}: {ip}{named} is not an address of this host", _choice(link))
+    if any(one.ip == ip and one.temporary for one in list_addresses()):
+        raise UsageError(f"--link{link}: {ip}{named} is a temporary address, which changes within days", _choice(link))
     if named and ipaddress.ip_address(ip.partition("%")[0]).is_loopback:
         raise UsageError(
             f"--link{link}: {ip}{named} is a loopback address, which other hosts cannot reach", _choice(link)

@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 
-from clusterd.admin import belongings, new_config
+from clusterd.admin import belongings, names, new_config
 from clusterd.admin.importing import old_config, programs
 from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import Started
 from clusterd.admin.report import ReportStep
 from clusterd.auth import audit, password, totp
-from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound
+from clusterd.client import Client, Conflict, Failed, NoQuorum, NotFound, UsageError
 from clusterd.config import authkey
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
@@ -26,7 +27,7 @@ from clusterd.paths import ADMIN_SALT, JOIN_PASSWORD, WEB_FOLDER
 from clusterd.state import old_cluster
 from clusterd.state.config_files import read_config
 from clusterd.state.node_paths import NodePaths
-from clusterd.text import join_first, plural
+from clusterd.text import join_first, plural, printable
 
 WRITABLE_TIMEOUT = 15.0
 """Seconds within which the only node of a new cluster must accept writes."""
@@ -49,6 +50,17 @@ def read_own_config(paths: NodePaths) -> ClusterConfig | None:
 def host_name() -> str:
     """Return this host's name up to the first dot, which is also its node name."""
     return os.uname().nodename.partition(".")[0]
+
+
+def new_node_name() -> str:
+    """Return the name that this host gets as a new node. Raises UsageError if no node may have it."""
+    name = host_name()
+    try:
+        return names.node_name(name)
+    except ValueError as error:
+        better = re.sub("[^A-Za-z0-9]+", "-", name)[: names.MAX_NODE_NAME].strip("-") or "node1"
+        hint = f"rename it first, for example with `hostnamectl set-hostname {better}`, and also in /etc/hosts"
+        raise UsageError(f"this host is named {printable(name)}, but {error}", hint) from None
 
 
 def node_names(paths: NodePaths) -> set[str]:

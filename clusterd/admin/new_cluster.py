@@ -90,7 +90,7 @@ def _plan(
 ) -> NewCluster:
     """Check this host, fill in the defaults, and warn about choices that are probably mistakes."""
     create.check_no_corosync_cluster(paths)
-    node, standalone = create.host_name(), create.standalone_config(paths)
+    node, standalone = create.new_node_name(), create.standalone_config(paths)
     if standalone is not None and options.nodeid not in (None, standalone.me):
         raise UsageError(f"this host's files belong to node id {standalone.me}", "omit --nodeid")
     guests.check_no_pmxcfs_guests(paths)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from clusterd.admin import create, heuristics, https_client, join, names, storages
+from clusterd.admin import create, heuristics, https_client, join, storages
 from clusterd.admin.belongings import Belongings, read_belongings
 from clusterd.admin.guests import check_no_pmxcfs_guests
 from clusterd.admin.join_info import JoinInfo
@@ -56,9 +56,10 @@ def join_cluster(
     """
     options.check()
     paths.check_permission()
-    name, swap = names.node_name(create.host_name()), FileSwap(paths)
+    swap = FileSwap(paths)
     if not swap.pending and (present := create.cluster_config(paths)) is not None:
         return _check_membership(paths, present, member, options, dry_run)
+    name = create.new_node_name()
     create.check_no_corosync_cluster(paths)
     secret, code = questions.get_secret(member)  # before taking the lock, because users may take a while
     if not dry_run:

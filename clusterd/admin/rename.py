@@ -54,6 +54,8 @@ def rename_node(client: Client, wanted: str, new: str, *, dry_run: bool, report:
     if new not in names:
         node = find_node(client, wanted)
         old = node["name"]
+        if other := next((name for name in names if name.lower() == new.lower() and name != old), None):
+            raise Conflict(f"the name {new} differs from that of the node {other} only in case", "choose another name")
         _check_no_files(client, old, new)
         with contextlib.nullcontext() if dry_run else _hint_after_ctrl_c(old, new):
             result = _change_name(client, node, new, dry_run, report)

@@ -90,6 +90,8 @@ class StoppedNode:
             return progress.describe_incomplete(last.target)
         if stuck := self.find_stuck_daemon():
             return f"{stuck.message}: {stuck.hint}"
+        if self._lab is None and (failure := service.find_unit_failure(self._paths)):
+            return f"{failure.message}: {failure.hint}"
         found = self.find_damage()
         return f"{found[0].text}: {found[0].hint()}" if found else ""
 

@@ -60,15 +60,17 @@ def create_authority(cluster: str, now: dt.datetime) -> CertificatePair:
 def renew_authority(authority: CertificatePair, now: dt.datetime) -> CertificatePair:
     """Issue a new certificate for the same authority, valid for ten years.
 
-    All certificates signed by the authority remain valid, even for clients that only have its old certificate.
+    All certificates signed by the authority remain valid, even for clients that only have its old certificate. The new
+    one never ends before the old one, because this host's clock may be behind.
     """
-    return _authority(_read(authority).subject, _key(authority), now)
+    days = max(CA_DAYS, days_left(authority.certificate, now))
+    return _authority(_read(authority).subject, _key(authority), now, days)
 
 
-def _authority(name: x509.Name, key: _SigningKey, now: dt.datetime) -> CertificatePair:
+def _authority(name: x509.Name, key: _SigningKey, now: dt.datetime, days: float = CA_DAYS) -> CertificatePair:
     usage = x509.KeyUsage(False, False, False, False, False, True, True, False, False)  # certSign, cRLSign
     made = (
-        _builder(name, name, key, now, now + dt.timedelta(days=CA_DAYS))
+        _builder(name, name, key, now, now + dt.timedelta(days=days))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(usage, critical=True)
     )
@@ -76,15 +78,16 @@ def _authority(name: x509.Name, key: _SigningKey, now: dt.datetime) -> Certifica
 
 
 def create_node_certificate(
-    authority: CertificatePair, name: str, names: Iterable[str], now: dt.datetime
+    authority: CertificatePair, name: str, names: Iterable[str], now: dt.datetime, days: float = NODE_DAYS
 ) -> CertificatePair:
     """Create a certificate for a node's web service, with a new key.
 
     names: the host names and IP addresses of the node.
+    days:  its lifetime, unless the authority ends sooner.
     """
     ca, signer = _read(authority), _key(authority)
     key = ec.generate_private_key(ec.SECP256R1())
-    end = min(now + dt.timedelta(days=NODE_DAYS), ca.not_valid_after_utc - dt.timedelta(days=2))
+    end = min(now + dt.timedelta(days=days), ca.not_valid_after_utc - dt.timedelta(days=2))
     identifier = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
     made = (
         _builder(_name(name, "cluster node"), ca.subject, key, now, end)
@@ -141,6 +144,14 @@ def days_left(certificate: bytes, now: dt.datetime) -> float:
     except ValueError:
         return 0.0
     return max(0.0, (end - now) / dt.timedelta(days=1))
+
+
+def is_from_future(certificate: bytes, now: dt.datetime) -> bool:
+    """Return True if a certificate is not valid yet, which means that a clock was or is wrong."""
+    try:
+        return x509.load_pem_x509_certificate(certificate).not_valid_before_utc > now
+    except ValueError:
+        return False
 
 
 def names_of(certificate: bytes) -> set[str]:

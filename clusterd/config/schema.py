@@ -127,16 +127,19 @@ class NotListed(ConfigError):  # noqa: N818  errors have no suffix here
 class NodeSelector:
     """The criteria for finding this node in the nodelist.
 
-    If `id` or `node` is given, nothing else is compared. Otherwise, the host name is tried first, then the addresses.
+    If `id` or `node` is given, nothing else is compared. Otherwise, the node that has both this host's key and one of
+    its addresses is chosen. Without such a node, the host name is tried first, then the addresses.
 
     node: this node's id or name. It is treated as a name only if no node has that id.
     id:   this node's id. Prefer it to `node`, which is ambiguous if another node's name is a number.
+    identity: the public half of this host's key, if it is known.
     """
 
     node: str | None = None
     hostname: str = ""
     addresses: tuple[str, ...] = ()
     id: NodeId | None = None
+    identity: bytes | None = None
 
 
 def load_config(
@@ -430,6 +433,8 @@ class _Loader:
         who = self.who
         tries: list[tuple[str, list[NodeSection]]] = []
         models = [n for _, n in nodes]
+        local = [n for n in models if any(a in who.addresses for a in n.addresses().values())]
+        owner = next((n for n in models if n.identity == who.identity), None)
         if who.id is not None:
             wanted = f"No node has the id {who.id}"
             tries = [(f"numbered {who.id}", [n for n in models if n.nodeid == who.id])]
@@ -443,15 +448,17 @@ class _Loader:
             wanted = "No node matches this host's name or addresses"
             short = who.hostname.partition(".")[0]
             tries = [
+                ("with the key and an address of this host", [n for n in local if n is owner]),
                 (f"named {who.hostname}", [n for n in models if n.name == who.hostname]),
                 (f"named {short}", [n for n in models if n.name == short]),
                 (f"named {short}.*", [n for n in models if n.name.partition(".")[0] == short]),
-                (
-                    "with an address of this host",
-                    [n for n in models if any(a in who.addresses for a in n.addresses().values())],
-                ),
+                ("with an address of this host", local),
             ]
         for how, fitting in tries:
+            if len(fitting) == 1 and owner is not None and owner is not fitting[0] and fitting[0] not in local:
+                sentence = f"This host is named {who.hostname}, but has the key of {owner.name}"
+                self._problem(nodelist, f"{sentence}; if it is that node, run hostnamectl set-hostname {owner.name}")
+                return None
             if len(fitting) == 1:
                 return fitting[0].nodeid
             if fitting:

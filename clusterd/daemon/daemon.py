@@ -605,7 +605,7 @@ class Daemon:
         self._sockets.reconfigure(self._bindings(self.node.active_config.resolve))
         self._event_log.on_config(event)
         self._views.problems.restart = compare_configs(self._files.config, event.config).needs_restart
-        self._periodic.nodes_changed()
+        self._periodic.check_certificates_soon()
         self.handlers.admission.on_config_applied()
         self.handlers.local.specials.count_members_change()
         if event.config.gids != self._gids:
@@ -742,6 +742,7 @@ class Daemon:
         if not self._driver.closed:
             self._log.warning(f"clock jumped by {seconds:+.1f} s: renewing session keys with all nodes")
             self.node.renew_keys(self._driver.input_time)
+            self._periodic.check_certificates_soon()
 
     def _watch_generation(self) -> None:
         if has_generation_id():

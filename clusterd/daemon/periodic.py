@@ -18,7 +18,7 @@ from clusterd.control.client_errors import ClientError, OutcomeUnknown
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
 from clusterd.daemon.job_runner import run_job
-from clusterd.health.problems import backup_problem, certificate_problem, disk_problem
+from clusterd.health.problems import backup_problem, certificate_problem, disk_problem, host_name_problem
 from clusterd.host import daily_backup
 from clusterd.paths import AUTHORITY
 from clusterd.server.admission.admission import CHECK_INTERVAL, Admission
@@ -103,8 +103,8 @@ class PeriodicTasks:
         self._checks = Repeater(loop)
         self._checks.every(CHECK_INTERVAL, self._on_timer, first=min(FIRST_CHECK, CHECK_INTERVAL))
 
-    def nodes_changed(self) -> None:
-        """Check the certificates soon, because a node was added or removed, or has a new address."""
+    def check_certificates_soon(self) -> None:
+        """Check the certificates soon, because the nodes or their addresses have changed, or the clock was set."""
         self._renew_at = min(self._renew_at, self._loop.time() + RENEWAL_DELAY)
 
     def close(self) -> None:
@@ -126,8 +126,9 @@ class PeriodicTasks:
             await self._end_sleep()
         if self._unsettled.pending:
             await self._resolve_join()
-        if self._socket == DEFAULT_SOCKET:  # the timer backs up only the host's own daemon
+        if self._socket == DEFAULT_SOCKET:  # these concern only the host's own daemon
             await self._check_backup()
+            self._check_host_name()
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
         await self._check_disk()
@@ -165,6 +166,11 @@ class PeriodicTasks:
             found = await self._loop.run_in_executor(None, os.statvfs, self._state)
             me, free = self._config().me, found.f_bavail * found.f_frsize
             self._report("disk space", disk_problem(me, self._config().name_of(me), free, str(self._state)))
+
+    def _check_host_name(self) -> None:
+        config = self._config()
+        names = {node: config.name_of(node) for node in (config.me, *config.transport.nodes)}
+        self._report("host name", host_name_problem(config.me, names, os.uname().nodename))
 
     async def _check_backup(self) -> None:
         """Report a problem if the daily backup has failed or is overdue."""

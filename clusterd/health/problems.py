@@ -281,7 +281,9 @@ def slow_disk_problem(node: int, name: str, disk: DiskState, slow: float) -> Pro
 
     slow: the seconds from which a write is slow.
     """
-    fix = f"on {name}: Reduce the load on the disk with clusterd's state, such as a backup's, or move it to another one"
+    fix = (
+        f"on {name}: Reduce the load on the disk with clusterd's state, such as a backup's, or mount another one there"
+    )
     if disk.has_error:
         return None
     if disk.silence:
@@ -539,6 +541,19 @@ def identity_problem(node: int, name: str) -> Problem:
     return error("duplicates", node, text, "on the clone: clusterctl stop", code="node_cloned")
 
 
+def host_name_problem(node: int, names: Mapping[int, str], host: str) -> Problem | None:
+    """Return a problem if a node's host has the name of another node. Programs there would use that node's files.
+
+    names: the configured nodes' names, by id.
+    """
+    taken = {name.partition(".")[0].lower() for name in names.values()} - {names[node].partition(".")[0].lower()}
+    if (short := host.partition(".")[0]).lower() not in taken:
+        return None
+    text = f"the host of {names[node]} is named {short}, like another node"
+    fix = f"on {names[node]}: hostnamectl set-hostname {names[node]}"
+    return error("host name", node, text, fix, code="host_name_taken")
+
+
 def disabled_link_problem(node: int, name: str, link: int, reason: str) -> Problem:
     text = f"link {link} of {name} is disabled: {reason}"
     return error("links", node, text, f"on {name}: clusterctl doctor", code="link_disabled")
@@ -586,6 +601,9 @@ def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Pr
     fix = f"On {name}: journalctl -u clusterd-backup; remove the cause, then systemctl start clusterd-backup"
     if last is not None and last.failed:
         return error("backup", node, f"the last backup on {name} failed", fix, code="backup_failed", since=last.time)
+    if last is not None and last.time > now + MAX_AGE:
+        text = f"the last backup on {name} is dated in the future, so its clock was or is wrong"
+        return warning("backup", node, text, f"On {name}: systemctl start clusterd-backup", code="backup_overdue")
     if last is not None and now > last.time + MAX_AGE:
         text, fix = f"{name} has made no backup for over two days", f"On {name}: systemctl start clusterd-backup"
         return warning("backup", node, text, fix, code="backup_overdue", since=last.time + MAX_AGE)

@@ -93,6 +93,11 @@ def full_name(name: str = "") -> str:
 
 
 def systemctl(*words: str) -> subprocess.CompletedProcess[str]:
-    """Run systemctl, and return its exit status and output. Raises the same errors as `run_command`."""
+    """Run systemctl, and return its exit status and output, with `stderr` as one line.
+
+    Raises the same errors as `run_command`.
+    """
     timeout = _JOB_TIMEOUTS.get(words[0], PROGRAM_TIMEOUT)
-    return run_command(["systemctl", *words], changes=words[0] not in _QUERIES, timeout=timeout)
+    done = run_command(["systemctl", *words], changes=words[0] not in _QUERIES, timeout=timeout)
+    done.stderr = " ".join(done.stderr.split())
+    return done

@@ -32,7 +32,7 @@ def time_writes(directory: Path, count: int) -> list[float]:
     if done is None:
         raise Failed(f"{directory}: the disk did not respond within {TIMEOUT:g} s", _HINT)
     if done.returncode:
-        raise Failed(f"{directory}: {done.stderr.strip()}", _HINT)
+        raise Failed(f"{directory}: {' '.join(done.stderr.split())}", _HINT)
     return [float(line) for line in done.stdout.split()]
 
 

@@ -27,6 +27,7 @@ _ADDRESS = struct.Struct("=BBBBI")  # struct ifaddrmsg
 _ATTRIBUTE = struct.Struct("=HH")
 _IFLA_NAME, _IFLA_MTU, _IFA_ADDRESS, _IFA_LOCAL = 3, 4, 1, 2
 _LOOPBACK = 0x8
+_IFA_F_TEMPORARY = 0x1  # for IPv4, this bit marks a secondary address
 
 
 class InterfaceAddress(NamedTuple):
@@ -38,6 +39,7 @@ class InterfaceAddress(NamedTuple):
     mtu:       the largest IP packet that the interface can send, in bytes. It is 0 if unknown, which is the case for
                addresses of other nodes.
     loopback:  True if the interface is a loopback device.
+    temporary: True for an IPv6 privacy address, which the kernel replaces within days (RFC 8981).
     """
 
     interface: str
@@ -45,6 +47,7 @@ class InterfaceAddress(NamedTuple):
     prefix: int
     mtu: int = 0
     loopback: bool = False
+    temporary: bool = False
 
     @property
     def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
@@ -52,9 +55,9 @@ class InterfaceAddress(NamedTuple):
 
     @property
     def usable(self) -> bool:
-        """True if other hosts can reach this host at this address without specifying a scope."""
+        """True if other hosts can reach this host at this address for good, without specifying a scope."""
         address = ipaddress.ip_address(self.ip)
-        return not (address.is_loopback or address.is_link_local or address.is_multicast)
+        return not (self.temporary or address.is_loopback or address.is_link_local or address.is_multicast)
 
 
 def list_addresses() -> list[InterfaceAddress]:
@@ -69,14 +72,15 @@ def list_addresses() -> list[InterfaceAddress]:
             links[index] = (name, int.from_bytes(found.get(_IFLA_MTU, b""), sys.byteorder), bool(flags & _LOOPBACK))
         addresses = []
         for body in _dump(kernel, _GETADDR, _NEWADDR):
-            _, prefix, _, _, index = _ADDRESS.unpack_from(body)
+            _, prefix, flags, _, index = _ADDRESS.unpack_from(body)
             found = _attributes(body[_ADDRESS.size :])
             packed = found.get(_IFA_LOCAL, found.get(_IFA_ADDRESS, b""))
             if len(packed) in (4, 16) and index in links:
                 name, mtu, loopback = links[index]
                 ip = ipaddress.ip_address(packed)
                 scope = f"%{name}" if ip.is_link_local and ip.version == 6 else ""
-                addresses.append(InterfaceAddress(name, f"{ip}{scope}", prefix, mtu, loopback))
+                temporary = ip.version == 6 and bool(flags & _IFA_F_TEMPORARY)
+                addresses.append(InterfaceAddress(name, f"{ip}{scope}", prefix, mtu, loopback, temporary))
     return addresses
 
 

@@ -100,6 +100,9 @@ def plan_renewal(
     elif certificates.days_left(authority.certificate, now) < NODE_DAYS + RENEW_DAYS:
         authority = certificates.renew_authority(authority, now)
         why = f"a renewed certificate for the authority, valid for {CA_DAYS // 365} years"
+    elif certificates.is_from_future(authority.certificate, now):
+        authority = certificates.renew_authority(authority, now)
+        why = "a renewed certificate for the authority: the old one was not valid yet"
     else:
         why = ""
     if why:
@@ -116,7 +119,10 @@ def plan_renewal(
             reason = "requested"
         if reason and (mine or _present(has, found.authority)):
             kept = set() if mine or has is None else certificates.names_of(has.certificate)
-            made.pairs[name] = certificates.create_node_certificate(authority, name, names | kept, now)
+            # If it is this host's clock that is wrong, the new certificate must not end too early for the others.
+            is_early = has is not None and certificates.is_from_future(has.certificate, now)
+            days = max(NODE_DAYS, certificates.days_left(has.certificate, now) if has and is_early else 0)
+            made.pairs[name] = certificates.create_node_certificate(authority, name, names | kept, now, days)
             made.reasons.append(f"a certificate for {name}: {reason}" if has else f"a certificate for {name}")
     return made
 
@@ -145,6 +151,8 @@ def _wanting(has: CertificatePair | None, authority: CertificatePair, names: set
         return "the key did not match the certificate"
     if not certificates.is_signed_by(has.certificate, authority.certificate):
         return "the old one was not signed by the cluster's authority"
+    if certificates.is_from_future(has.certificate, now):
+        return "the old one was not valid yet"
     left = certificates.days_left(has.certificate, now)
     if left < RENEW_DAYS:
         return f"the old one would have expired in {left:.0f} days"

@@ -55,26 +55,40 @@ def read_config(
     try:
         with rights or nullcontext():
             last = last_config.peek(state)
+            identity = _read_public_key(path.with_name("identity.key")) if node is None else None
             with path.open("rb") as file:
                 text = file.read(MAX_FILE + 1)
     except OSError as error:
         raise ConfigError(str(path), [Problem(1, f"Can't read file {path}: {error.strerror}")]) from error
     accepted = (last.unknown if last is not None else ()) if strict else None
-    return load_for_this_host(text, str(path), node, accepted, active=last is not None and last.text == text)
+    return load_for_this_host(text, str(path), node, accepted, last is not None and last.text == text, identity)
+
+
+def _read_public_key(path: Path) -> bytes | None:
+    try:
+        return authkey.public_half(authkey.read_identity(path))
+    except authkey.KeyFileError:
+        return None
 
 
 def load_for_this_host(
-    text: bytes, file: str, node: str | None = None, accepted: tuple[str, ...] | None = None, active: bool = False
+    text: bytes,
+    file: str,
+    node: str | None = None,
+    accepted: tuple[str, ...] | None = None,
+    active: bool = False,
+    identity: bytes | None = None,
 ) -> ClusterConfig:
     """Load a configuration as `load_config` does, and find this host in its nodelist.
 
-    node: the name or id of the node to select; None to match by this host's name or addresses.
+    node:     the name or id of the node to select; None to match by this host's key, name and addresses.
+    identity: the public half of this host's key, if it is known.
 
     Node addresses that are host names are resolved only if no other match is found.
     """
     from clusterd.host import resolver
 
-    me, given = NodeSelector(node=node, hostname=socket.gethostname()), set[str]()
+    me, given = NodeSelector(node=node, hostname=socket.gethostname(), identity=identity), set[str]()
     if node is None:
         given = {k.value for p, k in parse(text, []).walk() if p == "nodelist.node" and k.name.endswith("_addr")}
         me.addresses = resolver.find_local(given)

@@ -30,7 +30,7 @@ def certificates(facts: NodeFacts) -> Result:
         return skipped("no daemon")
     try:
         with facts.client() as client:
-            found = _check(client)
+            found = _check(client, facts.lab)
         if not isinstance(found, Passed) and found["fix"]:
             found["fix"] = after_quorum(found["fix"], facts.status)
         return found
@@ -69,15 +69,17 @@ def _has_authority(path: Path, authority: bytes, cluster: str) -> bool:
     return False
 
 
-def _check(client: Client) -> Result:
+def _check(client: Client, is_lab: bool) -> Result:
     import datetime as dt
 
-    from clusterd.auth.certificates import RENEW_DAYS, days_left, is_signed_by, names_of
+    from clusterd.auth.certificates import RENEW_DAYS, days_left, is_from_future, is_signed_by, names_of
     from clusterd.host.own_certificate import covers
     from clusterd.jobs.certificate_renewal import read_certificates
     from clusterd.paths import own_certificate_path
 
     found, _ = read_certificates(client)
+    if found.authority is None and is_lab:
+        return skipped("a lab creates them when its web interface is first opened")
     if found.authority is None:
         return warning("there is no certificate authority, so hosts cannot join with clusterctl join", _RENEW)
     now = dt.datetime.now(dt.UTC)
@@ -92,6 +94,10 @@ def _check(client: Client) -> Result:
     missing = sorted(found.listed.keys() - found.pairs.keys())
     if missing:
         return warning(f"{', '.join(missing)} {'has' if len(missing) == 1 else 'have'} no certificate", _RENEW)
+    used = {"the authority": found.authority} | {name: found.pairs[name] for name in sorted(found.listed)}
+    if early := [name for name, pair in used.items() if is_from_future(pair.certificate, now)]:
+        text = f"not valid yet, because a clock was or is wrong: the certificates of {', '.join(early)}"
+        return problem(text, f"If `date` shows the right time here, run `{_RENEW}`")
     ends = {name: days_left(pair.certificate, now) for name, pair in found.pairs.items() if name in found.listed}
     first = min(ends, key=lambda name: ends[name])
     if ends[first] < RENEW_DAYS / 2:  # the daemons should have renewed it long ago

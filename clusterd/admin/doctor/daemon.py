@@ -120,7 +120,8 @@ def memory(facts: NodeFacts) -> Result:
         lines = Path(f"/proc/{facts.pid}/status").read_text().splitlines()
     except OSError as error:
         return skipped(str(error.strerror))
-    locked = next((int(line.split()[1]) for line in lines if line.startswith("VmLck:")), 0)
+    sizes = {line.split()[0]: int(line.split()[1]) for line in lines if line.startswith(("VmLck:", "VmRSS:"))}
+    locked = min(sizes.get("VmLck:", 0), sizes.get("VmRSS:", 0))  # VmLck includes pages that were never used
     if locked:
         return ok(f"{locked // 1024} MiB locked")
     return warning("not locked: if the daemon is swapped out, it may respond too late", _grant(facts, "CAP_IPC_LOCK"))

@@ -260,4 +260,4 @@ def _run(*command: str) -> None:
         raise Failed(f"{command[0]} is not installed on this host")
     done = run_command(command, changes=True)
     if done.returncode:
-        raise Failed(f"{' '.join(command)}: {done.stderr.strip()}")
+        raise Failed(f"{' '.join(command)}: {' '.join(done.stderr.split())}")

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import pwd
+import shlex
 import signal
 import socket
 from collections.abc import Callable
@@ -24,6 +25,7 @@ from clusterd.host.program import module_command
 from clusterd.host.systemd import RESTART_SIGNAL
 from clusterd.host.waiting import Deadline, wait_until
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import printable
 
 UNITS = ("clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall")
 MOUNT = Path("/etc/pve")
@@ -31,6 +33,17 @@ START_TIMEOUT = 30.0
 """Seconds within which a started daemon must reply on its socket."""
 COMPANIONS_TIMEOUT = 10.0
 """Seconds to wait for the files in MOUNT and for the web service."""
+_READ_LOG = "run journalctl -u clusterd"
+_SETUP_STEPS = {
+    "203": "cannot execute its program",
+    "216": "cannot find its group",
+    "217": "cannot find its user",
+    "226": "cannot set up its view of the file system",
+    "233": "cannot prepare /run/clusterd",
+    "238": "cannot prepare /var/lib/clusterd",
+    "241": "cannot prepare /etc/clusterd",
+}
+"""The exit statuses with which systemd gives up before the daemon runs. Source: systemd.exec(5)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +80,7 @@ def start(paths: NodePaths) -> Started:
             replaced_units.replace_units()  # now, because corosync uses the same ports
         done = systemctl("enable", "--now", "clusterd.service")
         if done.returncode:
-            raise Failed(f"systemd could not start clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+            raise find_unit_failure(paths) or Failed(f"systemd could not start clusterd: {done.stderr}", _READ_LOG)
         # The cluster works without the other processes, and systemd restarts them if they fail.
         _run_jobs(UNITS[1:], "enable", "--now")
         replaced_units.start_enabled()
@@ -78,6 +91,25 @@ def start(paths: NodePaths) -> Started:
     if paths.is_default:
         _start_companions(paths)
     return Started(False, pid)
+
+
+def find_unit_failure(paths: NodePaths) -> Failed | None:
+    """Return why systemd cannot run the daemon at all, or None. The daemon's log is silent about such a failure."""
+    if link := _find_link(paths):
+        return link
+    if uses_systemd(paths) and (step := _SETUP_STEPS.get(_unit_property("ExecMainStatus"))):
+        return Failed(f"clusterd does not start, because systemd {step}", f"{_READ_LOG}, and look for `Failed at step`")
+    return None
+
+
+def _find_link(paths: NodePaths) -> Failed | None:
+    for directory in (paths.state, Path(paths.socket).parent) if paths.is_default and has_systemd() else ():
+        if os.path.islink(directory):  # noqa: PTH114  # Path.is_symlink raises PermissionError
+            target = shlex.quote(printable(os.path.realpath(directory)))
+            steps = f"rm {directory} && mkdir {directory} && mount --bind {target} {directory}"
+            hint = f"run `{steps}`, add that mount to /etc/fstab, then run `clusterctl start`"
+            return Failed(f"{directory} is a symbolic link, with which systemd does not start clusterd", hint)
+    return None
 
 
 def restart_mount(paths: NodePaths) -> None:
@@ -98,9 +130,11 @@ def restart(paths: NodePaths) -> Started:
         detached.stop_process(paths, "clusterd", RESTART_SIGNAL)
         _stop_listener(paths, RESTART_SIGNAL)
         return start(paths)
+    if link := _find_link(paths):  # the daemon would stop, and not come back
+        raise link
     done = systemctl("restart", "clusterd.service")
     if done.returncode:
-        raise Failed(f"systemd could not restart clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+        raise find_unit_failure(paths) or Failed(f"systemd could not restart clusterd: {done.stderr}", _READ_LOG)
     pid = _wait_for_reply(paths, lambda: None)
     _run_jobs(UNITS[2:], "try-restart")
     return Started(True, pid)
@@ -220,7 +254,7 @@ def _stop(paths: NodePaths, for_good: bool) -> None:
         pid = _unit_pid()
         done = systemctl(*(("disable", "--now") if for_good else ("stop",)), *units)
         if done.returncode:
-            raise Failed(f"systemd could not stop clusterd: {done.stderr.strip()}", "run journalctl -u clusterd")
+            raise Failed(f"systemd could not stop clusterd: {done.stderr}", _READ_LOG)
         if pid is not None and Path(f"/proc/{pid}").exists():  # systemd has given up on it
             text = f"clusterd (pid {pid}) cannot be killed, probably because it waits for a disk"
             raise Failed(text, "it exits when that disk responds; check the kernel log")
@@ -326,7 +360,8 @@ def _wait_for_reply(paths: NodePaths, read_exit: Callable[[], str | None]) -> in
 
 def find_obstacles(paths: NodePaths) -> list[str]:
     """Return a warning for each service that cannot work on this host. Call this before `start`."""
-    return [text for text in (_check_mount_point(paths), _check_web_port(paths)) if text]
+    link = _find_link(paths)
+    return [text for text in (link and link.message, _check_mount_point(paths), _check_web_port(paths)) if text]
 
 
 def _check_mount_point(paths: NodePaths) -> str | None:

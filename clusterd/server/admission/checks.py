@@ -96,6 +96,9 @@ def _identity(host: JoiningHost, nodes: Sequence[NodeConfig], online: Collection
             else:
                 text = f"the name {node.name} belongs to an offline node. To replace that node"
                 problems.append(_problem(f"{text}, remove it first: clusterctl node remove {node.name}"))
+        elif node.name.lower() == host.name.lower():  # DNS and certificates would confuse them
+            text = f"the name {host.name} differs from that of the node {node.name} only in case"
+            problems.append(_problem(f"{text}: rename this host"))
         if node.id == host.nodeid:
             problems.append(_problem(f"node id {node.id} belongs to {node.name}: omit --nodeid"))
         if host.identity and node.identity == host.identity:
@@ -109,9 +112,9 @@ def _links(host: JoiningHost, config: ClusterConfig, nodes: Sequence[NodeConfig]
     for link in sorted(config.transport.links.keys() | host.links.keys()):
         address = host.links.get(link)
         if address is None:
-            example = next((node.addresses[link] for node in nodes if link in node.addresses), "?")
-            text = f"no address for link {link} (another node uses {example})"
-            problems.append(_problem(f"{text}: add --link{link} ADDRESS"))
+            peers = (f"{node.name} ({node.addresses[link]})" for node in nodes if link in node.addresses)
+            step = f"add --link{link} with this host's own address in the network of {next(peers, 'the others')}"
+            problems.append(_problem(f"no address for link {link}: {step}"))
             continue
         if link not in config.transport.links:
             problems.append(

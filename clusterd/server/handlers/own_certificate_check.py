@@ -38,6 +38,9 @@ class OwnCertificateCheck:
         if isinstance(found, str):
             text = f"{subject} cannot be used: {found}"
             return warning("certificates", node, text, fix, code="own_certificate_unusable")
+        if found.start > now:
+            text = f"{subject} is not valid before {time.strftime('%Y-%m-%d %H:%M UTC', time.gmtime(found.start))}"
+            return warning("certificates", node, text, f"Check the clock, or {fix}", code="own_certificate_unusable")
         end = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(found.end))
         if found.end <= now:
             return warning("certificates", node, f"{subject} expired on {end}", fix, code="own_certificate_expired")

@@ -89,3 +89,13 @@ def test_the_hint_names_the_option_with_the_wrong_address() -> None:
     with pytest.raises(UsageError) as refused:
         addresses.resolve_own_links({0: LinkAddress("192.0.2.1"), 1: LinkAddress("203.0.113.9")}, "hp1")
     assert refused.value.hint.startswith("add --link1 with one of ")
+
+
+def test_a_temporary_address_is_neither_offered_nor_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
+    own = [InterfaceAddress("eth0", "2001:db8::77", 64, temporary=True), InterfaceAddress("eth0", "2001:db8::1", 64)]
+    monkeypatch.setattr(addresses, "list_addresses", lambda: own)
+    monkeypatch.setattr(resolver, "is_local", lambda ip: True)
+    assert addresses.default_address("nobody", "ipv4-6") == "2001:db8::1"
+    with pytest.raises(UsageError, match="is a temporary address") as caught:
+        addresses.resolve_own_links({0: LinkAddress("2001:db8::77")}, "hp1")
+    assert caught.value.hint == "add --link0 2001:db8::1"

@@ -169,3 +169,18 @@ def test_an_unreadable_certificate_is_replaced():
     found = made()
     found.pairs["hp1"] = certificates.CertificatePair(b"x", b"y")
     assert plan_renewal(found, NOW).pairs.keys() == {"hp1"}
+
+
+@pytest.mark.parametrize("ahead", [3, 5000])
+def test_certificates_from_the_future_are_renewed_and_lose_no_time(ahead: int):
+    """Either clock may have been the wrong one, so the new certificates are valid for both."""
+    found = made(-ahead)
+    assert found.authority is not None
+    plan = plan_renewal(found, NOW)
+    assert plan.authority is not None and not plan.revoked and plan.pairs.keys() == {"hp1", "hp2"}
+    for old, new in ((found.authority, plan.authority), (found.pairs["hp1"], plan.pairs["hp1"])):
+        assert certificates.is_from_future(old.certificate, NOW)
+        assert not certificates.is_from_future(new.certificate, NOW)
+        assert certificates.days_left(new.certificate, NOW) >= certificates.days_left(old.certificate, NOW)
+    found.authority, found.pairs = plan.authority, plan.pairs
+    assert not plan_renewal(found, NOW).reasons and not plan_renewal(found, NOW + dt.timedelta(days=ahead)).reasons

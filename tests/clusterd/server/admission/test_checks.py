@@ -31,9 +31,10 @@ def test_a_suitable_host_has_no_problems():
     [
         ({"name": "n2"}, "the name n2 belongs to an offline node.*clusterctl node remove n2"),
         ({"name": "n1"}, "the name n1 belongs to an online node"),
+        ({"name": "N1"}, "the name N1 differs from that of the node n1 only in case"),
         ({"nodeid": 2}, "node id 2 belongs to n2"),
         ({"links": {0: "10.0.0.2"}}, "10.0.0.2 is already the address of n2 on link 0"),
-        ({"links": {}}, "no address for link 0.*--link0"),
+        ({"links": {}}, "no address for link 0.*--link0 .* own address in the network of n1 .10.0.0.1"),
         ({"links": {0: "10.0.0.4", 1: "10.1.0.4"}}, "the cluster has no link 1"),
         ({"links": {0: "fd00::4"}}, "link 0 requires an IPv4 address"),
         ({"skew": 61.0}, "the clock of the new host is 61.0 s ahead"),
