@@ -39,8 +39,8 @@ from quorum.device.types import DEFAULT_PORT
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
 
-VOTE_TIMEOUT = 30.0
-"""Seconds within which the arbiter must vote for all nodes."""
+VOTE_TIMEOUT, VOTE_TOKENS = 30.0, 6.0
+"""The arbiter must vote for all nodes within this many seconds or token timeouts, whichever is longer."""
 _SETTLING_TIME = 3.0  # seconds in which the arbiter stores its first record, and all nodes learn of it
 _FAR = 0.5
 """A round trip of this many seconds noticeably delays a failover."""
@@ -311,7 +311,8 @@ def _without_vote(status: Status) -> list[str]:
 
 def _wait_for_votes(client: Client) -> None:
     """Wait until the arbiter votes for all nodes, and `status` shows the resulting fault tolerance. Raises Failed."""
-    deadline, settling = Deadline(VOTE_TIMEOUT), None
+    timeout = max(VOTE_TIMEOUT, VOTE_TOKENS * client.status()["ring"].get("token_s", 0.0))
+    deadline, settling = Deadline(timeout), None
     while True:
         status = client.status()
         missing = _without_vote(status)
@@ -322,7 +323,7 @@ def _wait_for_votes(client: Client) -> None:
         elif not deadline.sleep(0.1):
             device = status.get("qdevice")
             reason = f": {device['reason']}" if device and device["reason"] else ""
-            text = f"after {VOTE_TIMEOUT:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"
+            text = f"after {timeout:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"
             if status["store"]["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):
                 text += "; removed nodes still count as holders of the files"
                 raise Failed(text, "run `clusterctl recover`, then this command again")

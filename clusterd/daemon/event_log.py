@@ -221,7 +221,8 @@ class EventLog:
         if isinstance(event, TrialStarted):
             text = f"version {version} will be rolled back in {event.window} s unless all nodes confirm it"
             self._push_event("config", text, {**data, "confirmed": None})
-            waited = event.window / 10  # healthy nodes confirm a change within two seconds
+            token = self._node.active_config.config.transport.totem.token
+            waited = min(max(event.window / 10, 1.5 * token), event.window / 2)  # healthy nodes take one token timeout
             self._later(waited, lambda: self._log_unconfirmed(version, event.window - waited))
         elif event.kept:
             self.report("config", f"version {version} confirmed by all nodes", {**data, "confirmed": True})

@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from functools import partial
 from typing import cast
 
-from clusterd.client import Client, ClientError, ConfigRefused, Failed, NotFound, OutcomeUnknown, Timeout
+from clusterd.client import Client, ClientError, ConfigRefused, Conflict, Failed, NotFound, OutcomeUnknown, Timeout
 from clusterd.config import device_section
 from clusterd.config.amend import Edit
 from clusterd.config.change_plan import ConfigChange, node_votes, plan_change, plan_votes
@@ -166,7 +166,8 @@ def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) ->
         votes = wanted(draft)
         if device_section.has_votes(draft, votes):
             return
-        change_config(client, partial(device_section.step_towards, votes=votes))
+        with suppress(Conflict):  # the daemon has taken this step first (server/admission/device_votes.py)
+            change_config(client, partial(device_section.step_towards, votes=votes))
 
 
 def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], object] | None = None) -> None:

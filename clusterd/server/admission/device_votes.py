@@ -17,8 +17,9 @@ from clusterd.text import plural
 from transport.core import Log
 from transport.errors import ClusterError
 
-IDLE_TIMEOUT = 5.0
-"""Seconds without a configuration change after which a command counts as interrupted."""
+IDLE_TIMEOUT, IDLE_TOKENS = 5.0, 3.0
+"""A command counts as interrupted after this many seconds and token timeouts without a configuration change. It waits
+for about one token timeout until a change is confirmed, and as long for the arbiter's vote."""
 
 
 class DeviceVotes:
@@ -40,7 +41,8 @@ class DeviceVotes:
         config = self._cluster.config
         if config.config_version != self._version:
             self._version, self._since, self._checked = config.config_version, self._clock(), False
-        if self._checked or self._clock() - self._since < IDLE_TIMEOUT or not self._cluster.first:
+        idle = max(IDLE_TIMEOUT, IDLE_TOKENS * config.transport.totem.token)
+        if self._checked or self._clock() - self._since < idle or not self._cluster.first:
             return
         draft = ConfigDraft(config.text)
         votes = device_section.wanted_votes(draft)

@@ -74,3 +74,11 @@ async def test_lms_takes_several_steps(world: World) -> None:
     world.edit(lambda draft: device_section.step_towards(draft, 0))
     await world.wait()
     assert (world.votes, world.cluster.config.config_version) == (2, before + 3)
+
+
+async def test_a_command_may_wait_longer_with_a_long_token_timeout(world: World) -> None:
+    world.edit(lambda draft: amend.set_totem(draft, "token", "10000"))
+    await world.wait(25.0)
+    assert world.votes == 1
+    await world.wait(6.0)
+    assert world.votes == 0
