@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.admin.active_config import load_active_config
 from clusterd.client import Client, Failed
+from clusterd.config.defaults import FORMING
 from clusterd.config.schema import ClusterConfig, with_chosen_token
-from clusterd.config.timing import FORMING, detection_time, harmless_pause, link_down_time
+from clusterd.config.timing import detection_time, harmless_pause, link_down_time
 from clusterd.text import join_names, printable
 from quorum.lease import VerdictLease
 

@@ -201,7 +201,8 @@ class JoinAttempt:
         with answer_probes(plan.ports, secret, members):
             reply = self._remote.post("/join/measure", body)
         rows, too_slow = reply["probes"], reply.get("too_slow")
-        problems = findings.judge_network(rows, len(plan.nodes) + 1, plan.addresses, interfaces.list_addresses())
+        token = None if too_slow else reply.get("token_s")
+        problems = findings.judge_network(rows, len(plan.nodes) + 1, plan.addresses, interfaces.list_addresses(), token)
         if too_slow:
             problems = [one for one in problems if one["code"] != "link_slow"]
             problems.append(findings.timeout_problem(too_slow["text"], too_slow["remedy"]))

@@ -69,7 +69,8 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
     Raises Failed if there are no such nodes.
     """
     try:
-        if removed := client.status()["cluster"].get("removed"):
+        status = client.status()
+        if removed := status["cluster"].get("removed"):
             text = f"{removed['by']} removed this node from the cluster, so the other nodes do not respond"
             raise Failed(text, "run `clusterctl leave`, then `clusterctl join`")
         rows = client.probe_members(_check_duration(seconds))["probes"]
@@ -84,7 +85,7 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
     asleep = {node["name"] for node in nodes if is_asleep(node)}
     if not (rows := [row for row in rows if row["name"] not in asleep]):
         raise Failed("all other nodes sleep", suggest_waking(nodes))
-    return _judge(rows, len(nodes), own)
+    return _judge(rows, len(nodes), own, status["ring"].get("token_s"))
 
 
 def measure_host(client: Client | None, addresses: Sequence[str], code: str, seconds: float) -> NetworkVerdict:
@@ -150,13 +151,14 @@ def _describe_listening(named: list[str], ports: dict[int, int]) -> Listening:
     return Listening(addresses, f"UDP {_describe_ports(numbers)}", choices)
 
 
-def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str]) -> NetworkVerdict:
+def _judge(rows: list[ProbeRow], nodes: int | None, own: dict[int, str], token: float | None = None) -> NetworkVerdict:
     """Return the measurements with their verdict.
 
     nodes: number of nodes in the cluster, None if unknown.
     own:   link -> this host's address.
+    token: the token timeout that applies, in seconds.
     """
-    return describe_network(rows, findings.judge_network(rows, nodes, own, interfaces.list_addresses()))
+    return describe_network(rows, findings.judge_network(rows, nodes, own, interfaces.list_addresses(), token))
 
 
 def describe_network(rows: list[ProbeRow], problems: list[findings.LinkProblem]) -> NetworkVerdict:

@@ -11,3 +11,5 @@ from typing import Final
 CONFIG_FILE: Final = "/etc/clusterd/corosync.conf"
 STATE_DIRECTORY: Final = "/var/lib/clusterd"
 WEB_PORT: Final = 8006
+FORMING = 0.240
+"""Maximum number of seconds that the remaining nodes need to agree, pass the commit token and recover."""

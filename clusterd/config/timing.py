@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from clusterd.config.defaults import FORMING
 from clusterd.config.parser import Problem, Section
 from clusterd.config.sections import Interface, Totem
 from transport.config import DEFAULT_TOKEN, LONGEST_PING_INTERVAL, MANY_NODES, LinkConfig, TotemConfig
@@ -18,8 +19,6 @@ TOKEN_MS = round(DEFAULT_TOKEN * 1000)
 """The default of totem.token: the time, in milliseconds, for which a silent node stays a member."""
 JOIN_MS, MERGE_MS = 50, 200
 PONG_COUNT = 2
-FORMING = 0.240
-"""Maximum number of seconds that the remaining nodes need to agree, pass the commit token and recover."""
 MARGIN = 0.050
 """To pass the token on in time, a suspended process must resume this many seconds before the token counts as lost."""
 _PACKET = 1400  # bytes per message in window_size and max_messages

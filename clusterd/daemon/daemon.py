@@ -468,10 +468,12 @@ class Daemon:
                 self.handlers.on_barrier(event)
             case Verdict():
                 self._event_log.on_verdict(event)
+                self._views.problems.on_verdict(event.quorate, event.members)
                 self.handlers.on_verdict()
                 self.handlers.local.specials.count_members_change()
             case ConfigurationChange():
                 self._event_log.on_membership(event)
+                self._views.problems.on_membership(event)
                 self.handlers.local.specials.count_members_change()
             case MergingChange():
                 self._sockets.set_merging(event.merging)

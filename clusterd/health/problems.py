@@ -55,7 +55,7 @@ _CODES_OF_CHECKS = {
 }
 """The codes for the reports of version 0.3, which has only one problem for each of these checks."""
 _FIXED_BY_CHANGES = (
-    *("arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "token_too_short"),
+    *("arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "stalls", "token_too_short"),
     *("own_certificate_expired", "own_certificate_expires", "own_certificate_unusable", "rename_unfinished"),
 )
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
+from clusterd.config.defaults import FORMING
 from clusterd.control.responses.network import ProbeRow
 from clusterd.control.responses.status import Problem
 from clusterd.host.interfaces import InterfaceAddress, find_address
@@ -41,7 +42,11 @@ class LinkProblem(Problem):
 
 
 def judge_network(
-    rows: Sequence[ProbeRow], nodes: int | None, own: Mapping[int, str], held: list[InterfaceAddress]
+    rows: Sequence[ProbeRow],
+    nodes: int | None,
+    own: Mapping[int, str],
+    held: list[InterfaceAddress],
+    token: float | None = None,
 ) -> list[LinkProblem]:
     """Evaluate network measurements and return the problems found.
 
@@ -51,10 +56,18 @@ def judge_network(
     nodes: number of nodes that the cluster has or will have; None if unknown.
     own:   this host's address on each link.
     held:  all addresses of this host.
+    token: the token timeout that applies to these paths, in seconds; None if unknown.
     """
     problems: list[LinkProblem] = []
     for link, there in group_by_link(rows).items():
-        problems += [{**one, "code": code} for code, check in _CHECKS.items() for one in check(link, there, nodes)]
+        found = {
+            "link_silent": _silent(link, there),
+            "link_slow": _slow(link, there, nodes, token),
+            "link_lossy": _lossy(link, there),
+            "link_mtu": _small(link, there),
+            "link_trains": _trains(link, there),
+        }
+        problems += [{**one, "code": code} for code, alike in found.items() for one in alike]
     return problems + _shared(own, held)
 
 
@@ -98,7 +111,7 @@ def _opens(addresses: Iterable[str]) -> str:
     return f"nft insert rule inet filter input udp dport {ports_text} accept"
 
 
-def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
+def _silent(link: int, rows: list[ProbeRow]) -> Iterable[LinkProblem]:
     """Report paths that do not work or could not be measured."""
     not_measured = [row for row in rows if row["state"] == "unmeasured"]
     for reason in dict.fromkeys(row["reason"] or "" for row in not_measured):
@@ -139,15 +152,23 @@ def _silent(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Link
         )
 
 
-def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
+def _slow(link: int, rows: list[ProbeRow], nodes: int | None, token: float | None) -> Iterable[LinkProblem]:
     high = [row for row in rows if (row["latency_s"] or 0.0) > HIGH_LATENCY]
     slow = [row for row in rows if (row["latency_s"] or 0.0) > GOOD_LATENCY]
     if slow:
         latency = max(row["latency_s"] or 0.0 for row in slow)
         message = f"is {'slow' if high else 'slightly slow'}: latency {format_milliseconds(latency)}."
         write = format_milliseconds(latency * max(2, nodes or 0) / 2)  # half a round trip from each node to the next
-        advice = f"It works, but with {nodes or 'two'} nodes, a write may take {write}."
-        yield _problem("warning", link, slow, message, advice)
+        advice = f"A LAN takes less than 5 ms. It works, but with {nodes or 'two'} nodes, a write may take {write}."
+        if token is not None and high:
+            advice += f" A dead node is noticed after {token + FORMING:.1f} s."
+        if token is not None and latency >= token / 2:  # a path is down after that
+            advice = (
+                f"That is too long for the token timeout of {token * 1000:.0f} ms. `clusterctl status` has the cure."
+            )
+            yield _problem("error", link, slow, message, advice)
+        else:
+            yield _problem("warning", link, slow, message, advice)
     late = [row for row in rows if (row["latency_max_s"] or 0.0) > HIGH_MAX_LATENCY and row not in high]
     if late:
         slowest = max(row["latency_max_s"] or 0.0 for row in late)
@@ -156,7 +177,7 @@ def _slow(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkPr
         yield _problem("warning", link, late, message, advice)
 
 
-def _lossy(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
+def _lossy(link: int, rows: list[ProbeRow]) -> Iterable[LinkProblem]:
     advice = "Check cables and switch ports, and the error counters of `ip -s link`."
     for way in ("there", "back"):
         losses = [(row, row["loss_there"] if way == "there" else row["loss_back"]) for row in rows if row["answered"]]
@@ -170,7 +191,7 @@ def _lossy(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkP
                 )
 
 
-def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
+def _small(link: int, rows: list[ProbeRow]) -> Iterable[LinkProblem]:
     """Report paths whose MTU is smaller than the local interface's."""
     found = [(row, min(row["mtu_there"], row["mtu_back"])) for row in rows if row["mtu_there"] and row["mtu_back"]]
     for size in sorted({size for row, size in found if size < row["mtu_wanted"]}):
@@ -187,7 +208,7 @@ def _small(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkP
             yield _problem("warning", link, alike, message, advice)
 
 
-def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[LinkProblem]:
+def _trains(link: int, rows: list[ProbeRow]) -> Iterable[LinkProblem]:
     """Report paths that deliver single packets but lose batches of packets. Cluster data is sent in batches."""
     there = [row for row in rows if row.get("trains_there") is False]
     back = [row for row in rows if row.get("trains_back") is False]
@@ -205,10 +226,6 @@ def _trains(link: int, rows: list[ProbeRow], nodes: int | None) -> Iterable[Link
                 "these rules, run this command there:"
             )
             yield _problem("warning", link, alike, message, advice, "nft list ruleset | grep length")
-
-
-_CHECKS = {"link_silent": _silent, "link_slow": _slow, "link_lossy": _lossy, "link_mtu": _small, "link_trains": _trains}
-"""The code of a problem -> the check that finds it."""
 
 
 def _shared(own: Mapping[int, str], held: list[InterfaceAddress]) -> list[LinkProblem]:

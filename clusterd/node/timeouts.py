@@ -123,6 +123,12 @@ class Timeouts(Service):
         need = timeout_policy.joining_need(round_trips, self._known_rotation)
         return self._find_shortfall(max(round_trips), self._known_rotation + min(round_trips) / 2, need, now)
 
+    def token_with(self, round_trips: list[float], now: float) -> float:
+        """Return the token timeout that the cluster would use after a host with these round trips has joined."""
+        need = timeout_policy.joining_need(round_trips, self._known_rotation)
+        present = self._context.active_config.config.transport.totem.token
+        return min(need.token, LONGEST_TOKEN) if need.least > present and self._may_choose(now) else present
+
     def _find_shortfall(self, round_trip: float, rotation: float, need: Need, now: float) -> Shortfall | None:
         config = self._context.active_config.config
         most = (with_chosen_token(config, LONGEST_TOKEN) if self._may_choose(now) else config).transport

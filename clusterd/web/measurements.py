@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from typing import NamedTuple
 
 from clusterd.config.defaults import WEB_PORT
-from clusterd.netcheck.findings import GOOD_LATENCY, HIGH_LATENCY, HIGH_LOSS, Level, list_hosts
+from clusterd.netcheck.findings import GOOD_LATENCY, HIGH_LOSS, Level, list_hosts
 from clusterd.netcheck.tcp_latency import HostLatency, measure_host
 
 REPEAT_AFTER = 15.0
@@ -42,7 +42,7 @@ class NetworkQuality(NamedTuple):
     @property
     def level(self) -> Level:
         latency = self.latency_s or 0.0
-        if self.silent or latency > HIGH_LATENCY or self.loss >= HIGH_LOSS:
+        if self.silent or self.loss >= HIGH_LOSS:
             return "bad"
         return "usable" if latency > GOOD_LATENCY or self.loss else "good"
 

@@ -74,9 +74,13 @@ class TooSlow(TypedDict):
 
 
 class JoinProbes(Probes):
-    """The paths to a joining host. too_slow: None unless it needs longer timeouts than the cluster can choose."""
+    """The paths to a joining host. too_slow: None unless it needs longer timeouts than the cluster can choose.
+
+    token_s: the token timeout that will apply once it has joined. Older daemons omit it.
+    """
 
     too_slow: TooSlow | None
+    token_s: NotRequired[float]
 
 
 class ProbeHeard(TypedDict):

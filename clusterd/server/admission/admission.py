@@ -107,6 +107,10 @@ class Cluster(Protocol):
         """Return why the timeouts cannot suit a host with these round trips to the members, or None if they can."""
         ...
 
+    def token_with(self, round_trips: list[float]) -> float:
+        """Return the token timeout that will apply once such a host has joined, in seconds."""
+        ...
+
     async def raise_timeouts(self, round_trips: list[float]) -> None:
         """Return once all members use timeouts that suit such a host, if the cluster chooses them. Raises Refused."""
         ...
@@ -211,7 +215,10 @@ class Admission:
         rows = await self._cluster.measure(targets, probe)
         round_trips = [latency for row in rows if (latency := row["latency_s"])]
         self._round_trips = {**dict(list(self._round_trips.items())[-MAX_RING_MEMBERS:]), host.name: round_trips}
-        return {"probes": rows, "too_slow": self._cluster.too_slow(round_trips) if round_trips else None}
+        if not round_trips:
+            return {"probes": rows, "too_slow": None}
+        token = self._cluster.token_with(round_trips)
+        return {"probes": rows, "too_slow": self._cluster.too_slow(round_trips), "token_s": token}
 
     async def admit(
         self,

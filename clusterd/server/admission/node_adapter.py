@@ -117,6 +117,9 @@ class NodeCluster:
         found = self._node.timeouts.shortfall_with(round_trips, clock())
         return None if found is None else {"text": str(found), "remedy": found.remedy}
 
+    def token_with(self, round_trips: list[float]) -> float:
+        return self._node.timeouts.token_with(round_trips, clock())
+
     async def raise_timeouts(self, round_trips: list[float]) -> None:
         least = self._node.timeouts.expect_host(round_trips, clock())
         if not await wait_until_async(lambda: self._node.agreement.shortest_exclusion >= least, RAISED_WITHIN):

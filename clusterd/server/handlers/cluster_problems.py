@@ -12,6 +12,7 @@ from clusterd.control.responses.status import Problem, Status
 from clusterd.health import clock_report, device_summary, problems, sleep
 from clusterd.health.may_fail import site_problem, tolerance_problem
 from clusterd.health.problems import FailedLink, NodeReport
+from clusterd.health.stalls import StallHistory
 from clusterd.node.node import Node
 from clusterd.paths import RENAMING, moving_lease, sleep_path
 from clusterd.reconfig.timeout_policy import estimate_rotation
@@ -20,6 +21,7 @@ from clusterd.server.handlers.device import device_status
 from clusterd.server.handlers.onsets import Onsets
 from transport.core import Log
 from transport.errors import Refused
+from transport.events import ConfigurationChange
 from transport.io.repeat import Repeater
 from transport.link.reasons import PathCode
 from transport.link.status import PathRow
@@ -73,7 +75,7 @@ class ClusterProblems:
         self._from_clocks: list[Problem] = []
         self._own_onsets, self._onsets = Onsets(), Onsets()  # of this node's report, and of the whole list
         self._tolerant_at = now()  # when as much could last fail as the votes allow
-        self._capacity = CapacityCheck()
+        self._capacity, self._stalls = CapacityCheck(), StallHistory()
         self._updates = 0
         self._published = b""
         self._logged: set[str] = set()
@@ -103,6 +105,19 @@ class ClusterProblems:
         else:
             self._own[check] = problem
 
+    def on_membership(self, change: ConfigurationChange) -> None:
+        if change.regular:
+            announced = [node for node in change.left if self._node.endpoint.srp.has_left(node)]
+            self._stalls.on_members(change.incarnations, announced, self._token, self._now())
+
+    def on_verdict(self, quorate: bool, members: tuple[int, ...]) -> None:
+        is_complete = len(members) == len(self._node.active_config.config.votes) > 1
+        self._stalls.on_verdict(quorate, is_complete, self._token, self._now())
+
+    @property
+    def _token(self) -> float:
+        return self._node.active_config.config.transport.totem.token
+
     def on_join_refused(self, name: str) -> None:
         """Report the refused attempt of another program to add the node `name` (foreign_joins.py)."""
         self._refused_join = name[:_MAX_NAME], self._now() + REFUSED_JOIN_TIME
@@ -131,6 +146,8 @@ class ClusterProblems:
             found.append(missing)
         if full := self._capacity.find_problem(self._node.replica.state):
             found.append(full)
+        if stalls := self._stalls.find_problem(self._token, self._node.active_config.config.name_of, self._now()):
+            found.append(stalls)
         if unplaced := site_problem(status):
             found.append(unplaced)
         if (fewer := tolerance_problem(status)) is None:

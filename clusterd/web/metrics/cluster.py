@@ -42,6 +42,7 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
         gauge("clusterd_store_max_bytes", "Limit of the total size of the files.", store.get("max_bytes")),
         gauge("clusterd_store_entries", "Number of files and directories.", store["entries"]),
         gauge("clusterd_store_max_entries", "Limit of the number of files and directories.", store.get("max_entries")),
+        gauge("clusterd_token_timeout_seconds", "The token timeout in force.", status["ring"].get("token_s")),
         counter("clusterd_loop_held_seconds_total", "Time during which slow code or disks blocked the daemon.", held),
         gauge(
             "clusterd_certificate_end_seconds", "Unix time at which this node's certificate expires.", certificate_end

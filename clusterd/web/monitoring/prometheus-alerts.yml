@@ -90,14 +90,16 @@ groups:
             then check the cables, switches and firewalls of this network.
 
       - alert: ClusterdLinkSlow
-        expr: max by (cluster, link) (clusterd_link_latency_seconds) > 0.01
+        expr: >-
+          max by (cluster, link) (clusterd_link_latency_seconds)
+          > on (cluster) group_left min by (cluster) (clusterd_token_timeout_seconds) / 4
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} takes {{ $value | humanizeDuration }}"
           description: >-
-            A cluster needs less than 5 ms. Backups or storage traffic may fill this network: run
-            `clusterctl link check`, and prefer another link, or move that traffic.
+            That is more than a quarter of the token timeout; a LAN takes less than 5 ms. Backups or storage traffic may
+            fill this network: run `clusterctl link check`, and prefer another link, or move that traffic.
 
       - alert: ClusterdPacketsLost
         expr: max by (cluster, link) (clusterd_link_loss_ratio) > 0.02

@@ -30,6 +30,7 @@ class View:
         self.status, self.links = backend.status(), backend.links()
         self.links["links"] = [row for row in self.links["links"] if row["peer"] != number]
         self.status["loop"] = {"held_s": 0.5}
+        self.status["ring"]["token_s"] = 0.6
         self.certificate_end = 400.0 * DAY
         self.uptime = f"0+60x{MINUTES}"
         self.answers = True
@@ -118,7 +119,13 @@ def a_network_is_down(cluster: Cluster) -> None:
 
 
 def a_network_is_slow(cluster: Cluster) -> None:
-    cluster[1].links["links"][0]["latency_s"] = 0.05
+    cluster[1].links["links"][0]["latency_s"] = 0.2
+
+
+def the_nodes_are_far_apart(cluster: Cluster) -> None:
+    a_network_is_slow(cluster)
+    for view in cluster.values():
+        view.status["ring"]["token_s"] = 3.0
 
 
 def a_network_loses_packets(cluster: Cluster) -> None:
@@ -157,6 +164,7 @@ def the_clocks_differ(cluster: Cluster) -> None:
         (a_disk_is_full, {"ClusterdFilesReadOnly"}),
         (a_network_is_down, {"ClusterdLinkDown"}),
         (a_network_is_slow, {"ClusterdLinkSlow"}),
+        (the_nodes_are_far_apart, set()),
         (a_network_loses_packets, {"ClusterdPacketsLost"}),
         (the_arbiter_is_lost, {"ClusterdArbiterLost"}),
         (the_daemon_crashes_again_and_again, {"ClusterdRestarts"}),

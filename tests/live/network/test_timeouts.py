@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -62,6 +63,42 @@ def test_the_way_out_of_timeouts_that_are_too_short_needs_no_quorum(lab: Lab) ->
         cluster.stop(node)
         cluster.start(node)
     cluster.wait_complete(40)
+
+
+@pytest.mark.system
+def test_a_host_that_keeps_stalling_is_named_with_the_cure(lab: Lab) -> None:
+    cluster = lab(3, links=1)
+
+    def stalls() -> list[Any]:
+        return [one for one in cluster.status(1)["problems"] if one["code"] == "stalls"]
+
+    for _ in range(3):
+        assert not stalls()
+        cluster.pause(3)
+        cluster.wait_ring(1, 2)
+        cluster.resume(3)
+        cluster.wait_complete()
+    (problem,) = stalls()
+    assert "contact with n3" in problem["text"]
+    assert cluster.ctl(1, *problem["fix"].partition(": clusterctl ")[2].split())[0] == 0
+    assert not stalls()
+
+
+@pytest.mark.needs("root")
+@pytest.mark.hardware("tap devices")
+@pytest.mark.timeout(300)
+def test_a_fourth_host_joins_at_30_ms(tmp_path: Path) -> None:
+    with (
+        hosts(tmp_path, [f"hp{number}" for number in range(1, 5)]) as (first, *others),
+        closing(Relay({host.cable(): host.name for host in (first, *others)}, 0.03)),
+    ):
+        assert first.run_interactively("pvecm create far", NEW)[0] == 0
+        for host in others:
+            code, screen = host.run_interactively(f"clusterctl join {first.address()}", KNOWN, timeout=120)
+            assert code == 0, screen
+            assert re.search(r"A dead node is noticed after \d\.\d s", " ".join(screen.split()))
+        assert json.loads(first.ctl("status", "--json").stdout)["ring"]["members"] == [1, 2, 3, 4]
+        assert json.loads(first.ctl("link", "check", "--json", check=False).stdout)["fit"] == "usable"
 
 
 @pytest.mark.needs("root")

@@ -38,16 +38,25 @@ def restart_hard(s: StoryCluster, *nodes: int) -> None:
 
 @pytest.mark.full
 def test_five_sites_at_300_ms_are_built_and_stay(story: Story) -> None:
+    build_five_sites(story, 0.3)
+
+
+@pytest.mark.full
+def test_five_sites_at_150_ms_are_built_and_stay(story: Story) -> None:
+    build_five_sites(story, 0.15)
+
+
+def build_five_sites(story: Story, round_trip: float) -> None:
     """The members raise their timeouts before each far host joins, so none of them loses its quorum."""
     s = story(3, quiet=20.0, administered=("add",))
-    s.set_round_trip(0.3)
+    s.set_round_trip(round_trip)
     s.start(1, 2, 3)
     s.until(lambda: s.quorate() == {1, 2, 3} and s.writable(1), "three sites", within=20.0)
     s.run(5.0)
     lapses = s.lapses()
     for node in (4, 5):
-        s.expect_host(1, 0.3)
-        assert min(s.tokens()) > 3.6
+        s.expect_host(1, round_trip)
+        assert min(s.tokens()) > 12 * round_trip
         s.add(node, at=1, joins=False)
         s.until(lambda node=node: node in s.quorate() and s.writable(node), f"node {node}", within=30.0)  # type: ignore[misc]
         s.run(5.0)

@@ -94,6 +94,9 @@ class Cluster:
     def too_slow(self, round_trips: list[float]) -> TooSlow | None:
         return None
 
+    def token_with(self, round_trips: list[float]) -> float:
+        return 0.6
+
     async def raise_timeouts(self, round_trips: list[float]) -> None:
         self.raised = round_trips, self.names()
 
