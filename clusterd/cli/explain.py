@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterd.admin.failover_report import FailoverReport, explain_failover
-from clusterd.admin.quorum_report import QuorumReport, explain_quorum
+from clusterd.admin.cluster.explain_failover import FailoverReport, explain_failover
+from clusterd.admin.cluster.explain_quorum import QuorumReport, explain_quorum
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.text import printable

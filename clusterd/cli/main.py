@@ -14,7 +14,7 @@ from typing import NoReturn
 
 import click
 
-from clusterd.admin.errors import explain_errors
+from clusterd.admin.shared.errors import explain_errors
 from clusterd.cli.output import OutputLost, final_status, print_error, start_new_line, write
 from clusterd.cli.parse import UsageProblem, parse
 from clusterd.cli.process import run_and_exit

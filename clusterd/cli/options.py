@@ -41,7 +41,7 @@ def links(function: Callable[..., Any]) -> Callable[..., Any]:
 
     The command's parameter `links` maps each given link number to its address (see `names.given_links`).
     """
-    from clusterd.admin import names
+    from clusterd.admin.shared import names
 
     @functools.wraps(function)
     def collect(*args: Any, **values: Any) -> Any:

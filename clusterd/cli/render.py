@@ -27,8 +27,8 @@ from clusterd.text import (
 from transport.config import DEFAULT_TOKEN
 
 if TYPE_CHECKING:
+    from clusterd.admin.cluster.update_status import NodeVersion
     from clusterd.admin.files.history import NamedChange
-    from clusterd.admin.update_report import NodeVersion
     from clusterd.control.responses.files import Entry, QuarantinedEntry, SetAside
     from clusterd.control.responses.status import LeaseRow, Link, Links, Node, Problem, Status, StoreInfo
 

@@ -20,14 +20,15 @@ from clusterd.text import printable
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from clusterd.admin.stopped_node import StoppedNode
+    from clusterd.admin.processes.stopped_node import StoppedNode
     from clusterd.client import Client
 
 
 class Terminal:
     """The context of a running command: the global options, the connection to the daemon, and the output.
 
-    It is also a Report (admin/report.py): pass it to a workflow, and it prints the steps unless --json was given.
+    It is also a Report (admin/shared/report.py): pass it to a workflow, and it prints the steps unless --json was
+    given.
 
     socket_path, lab, node, json: the global options --socket, --lab, --node and --json.
     done, warnings:               the sentences reported so far, for the output of --json.
@@ -85,7 +86,7 @@ class Terminal:
         if not own and not self.node:
             return None
         try:
-            from clusterd.admin.stopped_node import StoppedNode
+            from clusterd.admin.processes.stopped_node import StoppedNode
         except ModuleNotFoundError:  # this host has only the arbiter
             return None
         return StoppedNode(self.lab_name, self.node)

@@ -1,13 +1,13 @@
 """Finds the parts that other packages add to clusterctl and to the web interface, through Python's entry points.
 
 group               an entry point names                  its name is
-clusterd.commands   a CommandGroup (cli/command.py)       the first word of its commands
+clusterd.commands   a CommandGroup (cli/declare.py)       the first word of its commands
 clusterd.programs   a function that returns a man page    a program beside clusterctl, which `install` links
 clusterd.services   a module that takes --socket, --lab   a word for `lab up --with`
 clusterd.problems   a ProblemSource
-clusterd.storages   a function that allows the storages of the tree on this host (admin/storages.py)
-clusterd.restarts   a function of a client and NodePaths; it returns a context for a restart (admin/restart.py)
-clusterd.guests     a module that moves a node's guests away and back (admin/node_guests.py)
+clusterd.storages   a function that allows the storages of the tree on this host (admin/processes/storages.py)
+clusterd.restarts   a function of a client and NodePaths; it returns a context for a restart (admin/node/restart.py)
+clusterd.guests     a module that moves a node's guests away and back (admin/node/node_guests.py)
 clusterd.pages      a Section (web/sections.py)
 clusterd.workflows  a table like WORKFLOWS (web/worker/)  the first word of its dialogs' commands
 clusterd.metrics    a coroutine function that takes a client and returns metrics (web/metrics/exposition.py)

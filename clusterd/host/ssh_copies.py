@@ -1,8 +1,8 @@
 """Maintains root's local copies of the SSH keys that are stored in the replicated tree.
 
 A key added to the tree is not copied automatically, because users other than root can change the tree. Only root adds
-keys to the local copies (clusterd/admin/ssh_host.py). A key deleted from the tree, however, is also removed from the
-copies, because a removed node must lose its access to all hosts.
+keys to the local copies (clusterd/admin/access/ssh_host.py). A key deleted from the tree, however, is also removed from
+the copies, because a removed node must lose its access to all hosts.
 """
 
 from __future__ import annotations

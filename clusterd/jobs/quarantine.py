@@ -1,4 +1,4 @@
-"""Reads, compares and copies quarantined files. clusterd/admin/files/restoring.py writes them back to the tree.
+"""Reads, compares and copies quarantined files. clusterd/admin/files/restore.py writes them back to the tree.
 
 They are read directly from this host's disk, because loading a whole store takes seconds and a lot of memory, which the
 daemon cannot spare. The data is private to the daemon's user, so the operating system enforces the permissions.

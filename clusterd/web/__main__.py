@@ -19,7 +19,7 @@ import click
 import uvicorn
 from starlette.types import ASGIApp
 
-from clusterd.admin import discovery
+from clusterd.admin.cluster import discovery
 from clusterd.client import AsyncClient, ClientError
 from clusterd.config.defaults import WEB_PORT
 from clusterd.host import proxmox

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from contextlib import suppress
 
-from clusterd.admin.authority_clients import describe_affected, last_uses
+from clusterd.admin.access.authority_clients import describe_affected, last_uses
 from clusterd.auth.web_users import TOKEN_USES
 from clusterd.client import AsyncClient, Denied, NotFound
 from clusterd.control.responses.status import Status

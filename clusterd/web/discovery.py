@@ -1,4 +1,4 @@
-"""Answers hosts that search the network for clusters (clusterd/admin/discovery.py)."""
+"""Answers hosts that search the network for clusters (clusterd/admin/cluster/discovery.py)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from typing import Any, cast
 
-from clusterd.admin import discovery
+from clusterd.admin.cluster import discovery
 
 _MAX_PER_SECOND = 5
 """Maximum number of answers per second to one address, which may be forged."""

@@ -1,4 +1,4 @@
-"""Moves a node's guests away and back, for the workflows that call clusterd/admin/node_guests.py."""
+"""Moves a node's guests away and back, for the workflows that call clusterd/admin/node/node_guests.py."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
-from clusterd.admin.node_guests import GuestOutcome
-from clusterd.admin.report import Recorder, Report
+from clusterd.admin.node.node_guests import GuestOutcome
+from clusterd.admin.shared.report import Recorder, Report
 from clusterd.client import AsyncClient, Client, ClientError, NoQuorum, OutcomeUnknown
 from clusterd.paths import DATACENTER
 from guests.admin import move, power

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any, NamedTuple, TypedDict, cast
 
-from clusterd.admin.report import Report
+from clusterd.admin.shared.report import Report
 from clusterd.client import ClientError, Conflict, Failed, UsageError
 from clusterd.paths import DATACENTER
 from clusterd.text import format_age

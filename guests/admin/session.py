@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Protocol
 
-from clusterd.admin.report import Report
+from clusterd.admin.shared.report import Report
 from clusterd.auth.audit import describe_user
 from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
 from guests.cluster import tree

@@ -103,7 +103,7 @@ def _find_place(storage: Storage) -> str:
 def allow_configured(
     read: Callable[[], tuple[str, str]], report: Callable[[str], None], warn: Callable[[str], None], only_first: bool
 ) -> None:
-    """Add the storages in storage.cfg to this host's allow list. See clusterd/admin/storages.py.
+    """Add the storages in storage.cfg to this host's allow list. See clusterd/admin/processes/storages.py.
 
     read: returns the text of storage.cfg and this node's name.
     """

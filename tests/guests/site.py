@@ -19,7 +19,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin.full_status import full_status
+from clusterd.admin.cluster.status import full_status
 from clusterd.cli.main import main
 from clusterd.client import ClientError
 from guests.cluster import reports

@@ -273,7 +273,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "restart-ignores-the-quorum",
-        "clusterd/admin/restart.py",
+        "clusterd/admin/node/restart.py",
         "{', '.join(missing)}\" if missing else",
         "{', '.join(missing)}\" if False else",
         "L9",
@@ -282,7 +282,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "restarts-overlap",
-        "clusterd/admin/restart.py",
+        "clusterd/admin/node/restart.py",
         "    if other := _describe_restart(client, status):\n        return other\n",
         "",
         "L9",
@@ -291,7 +291,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "restart-without-quorum-overlaps",
-        "clusterd/admin/restart.py",
+        "clusterd/admin/node/restart.py",
         "if not (other := _describe_restart(client, status)) or not expiry.left:",
         "if True:",
         "L9",
@@ -300,7 +300,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "restart-ends-before-the-first-write",
-        "clusterd/admin/restart.py",
+        "clusterd/admin/node/restart.py",
         "if locked and not wait_until(",
         "if False and not wait_until(",
         "L9",
@@ -309,7 +309,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "restart-without-a-mark",
-        "clusterd/admin/restart.py",
+        "clusterd/admin/node/restart.py",
         "held.enter_context(planned_restart(client, paths))",
         "pass",
         "V2",

@@ -136,7 +136,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "asleep-with-a-guest",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/sleep.py",
         '_require_empty(name, guests, f"then try again, or undo',
         '_require_empty(name, [], f"then try again, or undo',
         "Z1",
@@ -145,7 +145,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "asleep-without-asking",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/sleep.py",
         "    _ask(confirm, name, risks)\n",
         "",
         "Z1",
@@ -154,7 +154,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "one-copy-is-no-risk",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/sleep.py",
         "if len(left) == 1:",
         "if False:",
         "Z1",
@@ -163,7 +163,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "two-votes-are-no-risk",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/sleep.py",
         "if votes < _PROTECTING_VOTES <= before and",
         "if False and",
         "Z1",
@@ -172,7 +172,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "asked-only-before-its-turn",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/sleep.py",
         "        _ask(confirm, name, [risk for risk in _find_risks(client, node) if risk not in risks])\n",
         "",
         "Z1",
@@ -181,8 +181,8 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "sleep-ignores-other-sleepers",
-        "clusterd/admin/sleep.py",
-        "        wait_until(lambda: not _others_under_way(client, node), _POWER_OFF, _INTERVAL)\n",
+        "clusterd/admin/node/sleep.py",
+        "        wait_until(lambda: not others_under_way(client, node), _POWER_OFF, INTERVAL)\n",
         "",
         "Z1",
         "A node gives up its vote while another one is still falling asleep.",
@@ -190,7 +190,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "sleep-ends-before-the-power-off",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/sleep.py",
         "        _wait_until_off(client, node)\n",
         "",
         "Z1",
@@ -199,7 +199,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "wake-ends-before-the-vote",
-        "clusterd/admin/sleep.py",
+        "clusterd/admin/node/wake.py",
         " or not _has_woken(client, node):",
         ":",
         "Z2",

@@ -10,7 +10,7 @@ from clusterd.admin.backup import restored_tree
 from clusterd.admin.backup.access import Revived
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.backup.origin import Origin, Verification
-from clusterd.admin.files.restoring import Restoration, RestoredEntry, exclusion_reason, find_revived
+from clusterd.admin.files.restore import Restoration, RestoredEntry, exclusion_reason, find_revived
 from clusterd.client import Client, Conflict, NotFound
 from clusterd.config import held_guests
 from clusterd.control.responses.files import Entry

@@ -23,16 +23,16 @@ from cfs.io import generations
 from cfs.log.disk_requests import ReplaceStore
 from cfs.log.records import EpochKind, EpochRecord, Lineage, LogPosition, VoterSet
 from cfs.tree.entries import StateImage
-from clusterd.admin import addresses, create
 from clusterd.admin.backup import host_settings, restored_tree
 from clusterd.admin.backup.archive import Backup
-from clusterd.admin.join import find_address_near
-from clusterd.admin.names import LinkAddress
-from clusterd.admin.new_config import NewCluster
+from clusterd.admin.cluster import create_steps
+from clusterd.admin.cluster.create_config import NewCluster
+from clusterd.admin.cluster.join_steps import find_address_near
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import Started
-from clusterd.admin.report import ReportStep
-from clusterd.admin.undo import guard
+from clusterd.admin.shared import addresses, guard, this_node
+from clusterd.admin.shared.names import LinkAddress
+from clusterd.admin.shared.report import ReportStep
 from clusterd.client import Conflict, Denied, Failed
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
@@ -106,7 +106,7 @@ def _plan_host(backup: Backup, name: str, given: Mapping[int, LinkAddress]) -> N
         if link not in found and (near := find_address_near(others)) and near not in found.values():
             found[link] = near
     if not found:
-        found[0] = addresses.default_address(create.host_name(), addresses.DEFAULT_IP_VERSION)
+        found[0] = addresses.default_address(this_node.host_name(), addresses.DEFAULT_IP_VERSION)
     for other in old:
         if other != node:
             amend.remove_node(draft, other)
@@ -161,7 +161,7 @@ def check_restore(paths: NodePaths, backup: Backup, host: NewHost) -> StateImage
 
     Raises a ClientError if a requirement is not met.
     """
-    create.check_no_corosync_cluster(paths)
+    this_node.check_no_corosync_cluster(paths)
     config, image = _configuration(host, bytes(range(authkey.IDENTITY))), restored_tree.build_tree(backup)
     if service.running_pid(paths) is None:  # a running daemon has the ports itself
         _check_ports(config, host)
@@ -229,7 +229,7 @@ def restore_host(paths: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
         paths.write(paths.identity, identity)
         paths.write(paths.config, _configuration(host, identity).text, 0o640)
         report(f"wrote {len(image.entries)} files and directories, the configuration and new keys")
-        started = create.create_cluster(paths, NewCluster(backup.cluster, host.name, {}, host.id), report)
+        started = create_steps.create_cluster(paths, NewCluster(backup.cluster, host.name, {}, host.id), report)
     except BaseException:
         roll_back()
         done()

@@ -8,18 +8,18 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import cast
 
 from cfs.tree.entries import StateImage
-from clusterd.admin import create, discovery, leave, storages
 from clusterd.admin.backup import access, new_host, restored_tree
 from clusterd.admin.backup.access import Revived
 from clusterd.admin.backup.archive import Backup
 from clusterd.admin.backup.new_host import NewHost, OldArbiter
 from clusterd.admin.backup.origin import Origin, Verification
-from clusterd.admin.belongings import read_belongings
-from clusterd.admin.membership import Member
-from clusterd.admin.names import LinkAddress
-from clusterd.admin.processes import service
-from clusterd.admin.report import NextCommand, Recorder, Report
-from clusterd.admin.undo import resume
+from clusterd.admin.cluster import discovery, leave
+from clusterd.admin.cluster.join_belongings import read_belongings
+from clusterd.admin.cluster.membership import Member
+from clusterd.admin.processes import service, storages
+from clusterd.admin.shared import resume, this_node
+from clusterd.admin.shared.names import LinkAddress
+from clusterd.admin.shared.report import NextCommand, Recorder, Report
 from clusterd.auth import audit
 from clusterd.client import Client, Conflict, Failed, UsageError
 from clusterd.host import proxmox
@@ -56,7 +56,7 @@ class RestoredCluster(Verification, total=False):
 def check_no_cluster(paths: NodePaths) -> None:
     """Raise Conflict if this host is in a cluster, and Denied if the user may not change its files."""
     paths.check_permission()
-    if (present := create.cluster_config(paths)) is not None:
+    if (present := this_node.cluster_config(paths)) is not None:
         text = f"this host is in the cluster {present.cluster_name}, but clusterd is not running"
         raise Conflict(text, "run clusterctl start, or clusterctl leave to give up this host's cluster")
 
@@ -71,7 +71,7 @@ def choose_node(backup: Backup, name: str | None, ask: Callable[[str], str]) -> 
     Raises Failed if the backup's configuration is invalid or has no nodes.
     Raises UsageError if no node is chosen, or if the chosen node is not in the backup.
     """
-    nodes, host = [*new_host.old_nodes(backup)], create.host_name()
+    nodes, host = [*new_host.old_nodes(backup)], this_node.host_name()
     if not nodes:
         raise Failed("the backup's configuration has no nodes")
     listed = _join_some(nodes)
@@ -177,7 +177,7 @@ def _describe_limits(paths: NodePaths, arbiter: OldArbiter | None, held: list[in
         yield f"these guests are held, because the original cluster may still run them: {join_first(held)}"
     if held and proxmox.is_installed():
         yield _PROXMOX_STARTS
-    if create.standalone_config(paths) and (own := [*read_belongings(paths, create.node_names(paths)).guests]):
+    if this_node.standalone_config(paths) and (own := [*read_belongings(paths, this_node.node_names(paths)).guests]):
         yield f"the files of this host's own guests are quarantined, which stops them: {join_first(own)}"
 
 
@@ -190,5 +190,5 @@ def _warn(steps: Report, host: NewHost, same_name: str | None) -> None:
     if host.omitted:
         text = "these settings are left out, because they could name paths or grant rights on this host"
         steps.warn(f"{text}: {_join_some(host.omitted)}; to set one again, use `clusterctl config set KEY VALUE`")
-    if create.host_name() != host.name:
-        steps.warn(f"this host is named {create.host_name()}; run hostnamectl set-hostname {shlex.quote(host.name)}")
+    if this_node.host_name() != host.name:
+        steps.warn(f"this host is named {this_node.host_name()}; run hostnamectl set-hostname {shlex.quote(host.name)}")

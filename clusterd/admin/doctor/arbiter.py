@@ -20,7 +20,7 @@ ANSWER_TIMEOUT = 10.0
 
 
 def arbiter(facts: NodeFacts) -> Result:
-    from clusterd.admin.quorum_device import is_far
+    from clusterd.admin.arbiter.setup_steps import is_far
     from clusterd.client import ClientError, Denied, Timeout
     from clusterd.health.device_summary import setup_command
     from clusterd.health.problems import gives_way

@@ -10,7 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from clusterd.admin.full_status import full_status
+from clusterd.admin.cluster.status import full_status
 from clusterd.client.errors import ClientError, NoDaemon
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import owner

@@ -68,8 +68,7 @@ def web(facts: NodeFacts) -> Result:
 
 def programs(facts: NodeFacts) -> Result:
     """Check that programs for corosync and pmxcfs can use this node."""
-    from clusterd.admin import compat_problems
-    from clusterd.admin.processes import replaced_units
+    from clusterd.admin.processes import compat_problems, replaced_units
 
     if reason := _reason_to_skip(facts):
         return skipped(reason)

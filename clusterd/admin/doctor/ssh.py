@@ -11,7 +11,7 @@ def root_keys(facts: NodeFacts) -> Result:
 
     In version 0.3, `updatecerts --ssh` created such links.
     """
-    from clusterd.admin import ssh_host
+    from clusterd.admin.access import ssh_host
 
     if not facts.is_host:
         return skipped("only checked for the host's own daemon")

@@ -11,7 +11,7 @@ from clusterd.control.responses.files import PastChange, PastEntry
 
 if TYPE_CHECKING:
     from clusterd.admin.backup.access import Revived
-    from clusterd.admin.files.restoring import Restoration, RestoredEntry
+    from clusterd.admin.files.restore import Restoration, RestoredEntry
 
 _NOW = 2**63 - 1
 
@@ -107,7 +107,7 @@ def restore_version(client: Client, path: str, revision: int | None) -> tuple[Re
     Raises UsageError if `revision` is None and the entry still exists.
     """
     from cfs.log.dropped_tail import DiscardedEntry
-    from clusterd.admin.files.restoring import Restoration
+    from clusterd.admin.files.restore import Restoration
     from clusterd.jobs.comparing import current_entries
 
     client.connect().check_change({})

@@ -17,9 +17,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from clusterd.admin.addresses import resolve_address
 from clusterd.admin.importing.key_agreement import OFFER, KeyAgreement
 from clusterd.admin.importing.lockstep import MAX_MESSAGE, Lockstep
+from clusterd.admin.shared.addresses import resolve_address
 from clusterd.client import Failed
 from clusterd.config.schema import ClusterConfig
 from clusterd.host import resolver

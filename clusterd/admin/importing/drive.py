@@ -11,14 +11,14 @@ import os
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
-from clusterd.admin import create
 from clusterd.admin.importing import channel, host_checks, old_config, progress, to_clusterd, to_corosync
 from clusterd.admin.importing.channel import Channel
 from clusterd.admin.importing.findings import Findings, describe
 from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.key_agreement import KeyAgreement
 from clusterd.admin.importing.lockstep import NO_KEY, RUN, Lockstep, Stack
-from clusterd.admin.report import Report
+from clusterd.admin.shared import this_node
+from clusterd.admin.shared.report import Report
 from clusterd.client import Conflict, Failed, OutcomeUnknown, Timeout, UsageError
 from clusterd.config import authkey
 from clusterd.config.schema import ClusterConfig
@@ -123,7 +123,7 @@ def _read_state(paths: NodePaths, target: Stack) -> tuple[ClusterConfig | None, 
 
     Raises Conflict if this host cannot switch to the target stack.
     """
-    last, present = progress.read(paths), create.cluster_config(paths)
+    last, present = progress.read(paths), this_node.cluster_config(paths)
     if present is not None and (last is None or (last.finished and last.target == COROSYNC)):
         text = f"this host is in the cluster {present.cluster_name}, but was not imported"
         raise Conflict(text, "nothing was changed; remove this node before its cluster goes back to corosync")

@@ -10,8 +10,6 @@ from collections.abc import Collection, Mapping
 from dataclasses import replace
 
 from clusterd import __version__
-from clusterd.admin import create
-from clusterd.admin.addresses import resolve_address
 from clusterd.admin.importing import channel, old_config, pacemaker, pmxcfs_database, programs, progress
 from clusterd.admin.importing.changeover import Changeover
 from clusterd.admin.importing.findings import Findings, describe
@@ -19,7 +17,9 @@ from clusterd.admin.importing.lockstep import Lockstep
 from clusterd.admin.importing.programs import CLUSTER_MANAGER, COROSYNC, LOCAL_MANAGER, PACEMAKER, PMXCFS, QDEVICE
 from clusterd.admin.importing.progress import Progress
 from clusterd.admin.processes import service
-from clusterd.admin.report import Report
+from clusterd.admin.shared import this_node
+from clusterd.admin.shared.addresses import resolve_address
+from clusterd.admin.shared.report import Report
 from clusterd.client import Conflict, Failed
 from clusterd.config.schema import ClusterConfig
 from clusterd.host import resolver
@@ -107,7 +107,7 @@ class HostChangeover(Changeover):
 
         While clusterd is running, corosync's file cannot simply be read, because clusterd-compat overwrites it.
         """
-        current = create.cluster_config(self.paths)
+        current = this_node.cluster_config(self.paths)
         if current is None:
             return old_config.CONFIG.read_bytes()
         original = old_config.ORIGINAL.read_bytes()
@@ -139,7 +139,7 @@ class HostChangeover(Changeover):
 
     def _check_addresses(self, text: bytes, findings: Findings) -> None:
         config = self.config
-        file = str(old_config.CONFIG) if create.cluster_config(self.paths) is None else None  # else it differs
+        file = str(old_config.CONFIG) if this_node.cluster_config(self.paths) is None else None  # else it differs
         for node in config.transport.nodes.values():
             for name in node.addresses.values():
                 if resolve_address(name, config.ip_version) is None:
@@ -229,7 +229,7 @@ class HostChangeover(Changeover):
         service.stop(paths, for_good=True)
         if was_running:
             self.report("stopped clusterd")
-        current = create.cluster_config(paths)
+        current = this_node.cluster_config(paths)
         if current is not None:
             self._hand_back(current)
         with paths.owner_rights():

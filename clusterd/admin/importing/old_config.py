@@ -14,10 +14,10 @@ from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from shlex import quote
 
-from clusterd.admin.addresses import resolve_address
 from clusterd.admin.importing import conversion, programs
 from clusterd.admin.importing.findings import Findings
 from clusterd.admin.importing.line_edits import LineEdits
+from clusterd.admin.shared.addresses import resolve_address
 from clusterd.client import Conflict, Failed
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft

@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from clusterd.admin import corosync_certificates, quorum_device
+from clusterd.admin.arbiter import corosync_certificates, setup_steps
 from clusterd.admin.importing import programs
 from clusterd.admin.importing.findings import Findings
 from clusterd.admin.importing.programs import QDEVICE
@@ -175,4 +175,4 @@ def confirm_vote(report: Callable[[str], None]) -> str | None:
 
 
 def _wait_for_vote(has_vote: Callable[[], bool]) -> bool:
-    return wait_until(has_vote, quorum_device.VOTE_TIMEOUT, 0.1)
+    return wait_until(has_vote, setup_steps.VOTE_TIMEOUT, 0.1)

@@ -5,12 +5,12 @@ from __future__ import annotations
 import sqlite3
 
 from cfs.io.database import DatabaseDamaged
-from clusterd.admin import create
 from clusterd.admin.importing import host_checks, old_config, old_device, pmxcfs_database, programs
 from clusterd.admin.importing.findings import Findings
 from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.programs import COROSYNC, PMXCFS, QDEVICE
 from clusterd.admin.processes import service
+from clusterd.admin.shared import this_node
 from clusterd.client import Client, Conflict, Failed, NoQuorum
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
@@ -30,7 +30,7 @@ def check_host(paths: NodePaths, findings: Findings) -> None:
             findings.refuse(Conflict(f"{program.process} is not installed on this host", f"install {program.unit}"))
     for directory in (old_config.CONFIG.parent, paths.config.parent, paths.state):
         host_checks.try_directory(findings, directory)
-    if create.cluster_config(paths) is None:  # the files have been given to pmxcfs
+    if this_node.cluster_config(paths) is None:  # the files have been given to pmxcfs
         return
     with findings.attempt():
         pmxcfs_database.read_version(database)
@@ -83,7 +83,7 @@ class ToCorosync(HostChangeover):
         with findings.attempt():
             old_config.check_logfile(text)
         self._check_quorum(findings)
-        if create.cluster_config(self.paths) is None:
+        if this_node.cluster_config(self.paths) is None:
             return
         original = old_config.ORIGINAL.read_bytes()
         self._check_nodes(original, findings)

@@ -6,14 +6,15 @@ import socket
 from collections.abc import Collection
 from typing import NotRequired, Protocol
 
-from clusterd.admin import heuristics, storages
+from clusterd.admin.arbiter import allow
 from clusterd.admin.importing import drive, progress
 from clusterd.admin.importing.channel import Channel
 from clusterd.admin.importing.findings import Conversion, Findings, describe
 from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.lockstep import Stack
-from clusterd.admin.report import Changes, Outcome, Recorder, Report
-from clusterd.admin.undo import resume
+from clusterd.admin.processes import storages
+from clusterd.admin.shared import resume
+from clusterd.admin.shared.report import Changes, Outcome, Recorder, Report
 from clusterd.state.node_paths import NodePaths
 
 _WAIT, _WAIT_FOR_PERSON = 3.0, 30.0
@@ -93,7 +94,7 @@ def change_stack(
         raise
     if target == drive.CLUSTERD and recorder.steps:
         storages.allow_configured(paths, recorder, recorder.warn)
-        heuristics.allow_configured(paths, recorder, recorder.warn)
+        allow.allow_configured(paths, recorder, recorder.warn)
     result |= {"changed": recorder.steps, "warnings": recorder.warnings, "steps": recorder.steps}
     if not recorder.steps:
         return Outcome(result, f"cluster {cluster} already uses {target}; nothing was changed")

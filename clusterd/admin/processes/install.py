@@ -18,7 +18,7 @@ from pathlib import Path
 import clusterd
 from clusterd.admin.processes import replaced_units, update_tools
 from clusterd.admin.processes.service import has_systemd, systemctl
-from clusterd.admin.report import ReportStep
+from clusterd.admin.shared.report import ReportStep
 from clusterd.auth.credentials import WEB_USER
 from clusterd.client import Failed, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET

@@ -16,7 +16,7 @@ from clusterd.client import UsageError
 from clusterd.text import printable
 
 if TYPE_CHECKING:
-    from clusterd.admin.own_certificate import Description, NodeCertificates
+    from clusterd.admin.access.certificate import Description, NodeCertificates
 
 _node = click.option("--node", metavar="NODE", type=MEMBER, help="name, id or address of the node; default: this node")
 
@@ -32,7 +32,7 @@ def set_(ui: Terminal, chain: str, key: str | None, node: str | None, dry_run: b
     Clients that use one of its host names get this certificate at once. All others, such as joining hosts, still get
     the one from the cluster's authority. You must renew it yourself; certbot can run this command as its deploy hook.
     """
-    from clusterd.admin.own_certificate import set_certificate
+    from clusterd.admin.access.certificate import set_certificate
 
     pem = _read_file(chain)
     private = _read_file(key) if key else pem
@@ -48,7 +48,7 @@ def set_(ui: Terminal, chain: str, key: str | None, node: str | None, dry_run: b
 @click.option("--node", metavar="NODE", type=MEMBER, help="name, id or address of a node; default: all nodes")
 def show(ui: Terminal, node: str | None) -> None:
     """Show the certificates of the nodes."""
-    from clusterd.admin.own_certificate import list_certificates
+    from clusterd.admin.access.certificate import list_certificates
 
     with ui.client() as client:
         found = list_certificates(client, node)
@@ -60,7 +60,7 @@ def show(ui: Terminal, node: str | None) -> None:
 @options.dry_run
 def remove(ui: Terminal, node: str | None, dry_run: bool) -> None:
     """Remove a node's own certificate."""
-    from clusterd.admin.own_certificate import remove_certificate
+    from clusterd.admin.access.certificate import remove_certificate
 
     with ui.client() as client:
         result = remove_certificate(client, node, dry_run=dry_run)

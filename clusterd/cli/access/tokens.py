@@ -19,7 +19,7 @@ _token = argument("name", "name of the token, such as that of the program", NAME
 
 
 def _parse_days(text: str) -> float:
-    from clusterd.admin.accounts import parse_lifetime
+    from clusterd.admin.access.accounts import parse_lifetime
 
     return parse_lifetime(text)
 
@@ -42,7 +42,7 @@ def create(ui: Terminal, name: str, role: Role, lifetime: float, dry_run: bool) 
     The token is shown only once. Programs send it in the header
     `Authorization: Bearer TOKEN`.
     """
-    from clusterd.admin.accounts import create_token
+    from clusterd.admin.access.accounts import create_token
 
     with ui.client() as client:
         result = create_token(client, name, role, lifetime, dry_run=dry_run)
@@ -54,7 +54,7 @@ def create(ui: Terminal, name: str, role: Role, lifetime: float, dry_run: bool) 
 @command
 def list_(ui: Terminal) -> None:
     """List the tokens of the HTTP API."""
-    from clusterd.admin.accounts import list_tokens
+    from clusterd.admin.access.accounts import list_tokens
 
     with ui.client() as client:
         tokens = list_tokens(client)
@@ -79,7 +79,7 @@ def list_(ui: Terminal) -> None:
 @options.dry_run
 def remove(ui: Terminal, name: str, dry_run: bool) -> None:
     """Remove a token of the HTTP API."""
-    from clusterd.admin.accounts import remove_token
+    from clusterd.admin.access.accounts import remove_token
 
     with ui.client() as client:
         result = remove_token(client, name, dry_run=dry_run)

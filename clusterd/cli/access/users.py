@@ -19,14 +19,14 @@ from clusterd.cli.values import Value, one_of
 from clusterd.client import UsageError
 
 if TYPE_CHECKING:
-    from clusterd.admin.report import Changes
+    from clusterd.admin.shared.report import Changes
     from clusterd.auth.totp import Factor
 
 _TRIES = 3
 
 
 def _parse_name(text: str) -> str:
-    from clusterd.admin.accounts import parse_name
+    from clusterd.admin.access.accounts import parse_name
 
     return parse_name(text)
 
@@ -54,7 +54,7 @@ def add(ui: Terminal, name: str, role: Role, password_file: str | None, dry_run:
     The user `admin` always exists. Its password is the cluster's password, which
     `clusterctl password` sets.
     """
-    from clusterd.admin.accounts import add_user
+    from clusterd.admin.access.accounts import add_user
 
     with ui.client() as client:
         result = add_user(client, name, role, partial(_read_password, name, password_file), dry_run=dry_run)
@@ -64,7 +64,7 @@ def add(ui: Terminal, name: str, role: Role, password_file: str | None, dry_run:
 @command
 def list_(ui: Terminal) -> None:
     """List the users of the web interface."""
-    from clusterd.admin.accounts import list_users
+    from clusterd.admin.access.accounts import list_users
 
     with ui.client() as client:
         users = list_users(client)
@@ -90,7 +90,7 @@ def password(ui: Terminal, name: str, password_file: str | None, dry_run: bool) 
 
     This ends all sessions of the user.
     """
-    from clusterd.admin.accounts import set_password
+    from clusterd.admin.access.accounts import set_password
 
     with ui.client() as client:
         print_change(ui, set_password(client, name, partial(_read_password, name, password_file), dry_run=dry_run))
@@ -106,7 +106,7 @@ def enable_totp(ui: Terminal, name: str, dry_run: bool) -> None:
     Without a terminal, it reads the code from stdin. This ends all sessions of the
     user. If `admin` has a second factor, joining by password also requires a code.
     """
-    from clusterd.admin import accounts
+    from clusterd.admin.access import accounts
 
     with ui.client() as client:
         result = accounts.enable_totp(client, name, partial(_read_codes, ui), dry_run=dry_run)
@@ -123,7 +123,7 @@ def reset_totp(ui: Terminal, name: str, dry_run: bool) -> None:
     This ends all sessions of the user, and requires quorum. To log in without
     quorum, use the link from `clusterctl web`.
     """
-    from clusterd.admin import accounts
+    from clusterd.admin.access import accounts
 
     with ui.client() as client:
         result = accounts.reset_totp(client, name, dry_run=dry_run)
@@ -138,7 +138,7 @@ def remove(ui: Terminal, name: str, dry_run: bool) -> None:
 
     This ends all sessions of the user.
     """
-    from clusterd.admin.accounts import remove_user
+    from clusterd.admin.access.accounts import remove_user
 
     with ui.client() as client:
         result = remove_user(client, name, dry_run=dry_run)

@@ -18,8 +18,8 @@ from clusterd.text import printable
 if TYPE_CHECKING:
     from rich.console import RenderableType
 
-    from clusterd.admin.quorum_device import Arbiter
-    from clusterd.admin.report import Changes, Outcome
+    from clusterd.admin.arbiter.setup_steps import Arbiter
+    from clusterd.admin.shared.report import Changes, Outcome
 
 
 def _tie_breaker(text: str) -> str:
@@ -59,7 +59,7 @@ def setup(
     for the token. All nodes must be online. If a step fails, everything is rolled
     back. If the arbiter has moved or was replaced, run this command again.
     """
-    from clusterd.admin.quorum_device import Arbiter
+    from clusterd.admin.arbiter.setup_steps import Arbiter
 
     if certificate and not corosync:
         raise UsageError("--certificate is only for --corosync", "run `clusterd-qnetd invite` on the arbiter's host")
@@ -76,7 +76,7 @@ def set_up_here(
     dry_run: bool = False,
 ) -> None:
     """Set up an arbiter, using this terminal for prompts and output. Shared by clusterctl and pvecm."""
-    from clusterd.admin.arbiter import set_up_arbiter
+    from clusterd.admin.arbiter.setup import set_up_arbiter
 
     def read_token() -> str:
         if token_file is not None:
@@ -128,7 +128,7 @@ def allow(ui: Terminal, line: tuple[str, ...], yes: bool, dry_run: bool) -> None
     only if its command line is in /etc/clusterd-heuristics. To withdraw one, delete
     its line there.
     """
-    from clusterd.admin import heuristics
+    from clusterd.admin.arbiter import allow as heuristics
     from clusterd.state.node_paths import node_paths
 
     result = heuristics.allow(node_paths(None, None, ui.socket()), line, partial(confirm, yes=yes), dry_run=dry_run)
@@ -145,7 +145,7 @@ def remove(ui: Terminal, yes: bool, dry_run: bool) -> None:
     Before another cluster with the same name can use the arbiter, run
     `clusterd-qnetd forget NAME` on its host.
     """
-    from clusterd.admin.arbiter import remove_arbiter
+    from clusterd.admin.arbiter.remove import remove_arbiter
 
     with ui.client() as client:
         _print(

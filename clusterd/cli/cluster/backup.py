@@ -36,7 +36,7 @@ def backup(
     the command asks for a passphrase. For a daily backup, add this file and
     run systemctl enable --now clusterd-backup.timer
     """
-    from clusterd.admin.backup import new_backup
+    from clusterd.admin.backup.backup import Protection, export_backup, write_backup
 
     def read_passphrase() -> str:
         if passphrase_file:
@@ -47,12 +47,12 @@ def backup(
         raise UsageError("--keep requires a directory", "clusterctl backup --help")
     if file == "-" and sys.stdout is not None and sys.stdout.isatty():
         raise UsageError("a backup cannot be written to a terminal", "clusterctl backup FILE")
-    protection = new_backup.Protection(key, keys, bool(passphrase_file), read_passphrase)
+    protection = Protection(key, keys, bool(passphrase_file), read_passphrase)
     with ui.client() as client:
         if file == "-":
-            data, result = new_backup.export_backup(client, protection)
+            data, result = export_backup(client, protection)
         else:
-            result = written = new_backup.write_backup(client, Path(file), protection, keep)
+            result = written = write_backup(client, Path(file), protection, keep)
     for warning in result["warnings"]:
         print_error(warning)
     signed = f"signed by {result['signer']}" if result["signer"] else _UNSIGNED

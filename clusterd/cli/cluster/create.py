@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clusterd.admin import names
+from clusterd.admin.shared import names
 from clusterd.cli import options, steps
 from clusterd.cli.cluster.new_password import read_new_password
 from clusterd.cli.declare import argument, command
@@ -16,8 +16,8 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, number
 
 if TYPE_CHECKING:
-    from clusterd.admin.membership import NodeOptions
-    from clusterd.admin.new_cluster import Creation
+    from clusterd.admin.cluster.create import Creation
+    from clusterd.admin.cluster.membership import NodeOptions
     from clusterd.host.interfaces import InterfaceAddress
 
 
@@ -49,7 +49,7 @@ def create(
     link with the highest priority, or else the lowest number, is used first. Leave the password empty to admit nodes
     only with one-time tokens. If the command is interrupted, run it again.
     """
-    from clusterd.admin.membership import NodeOptions
+    from clusterd.admin.cluster.membership import NodeOptions
 
     create_here(ui, name, NodeOptions(links, nodeid, votes, site), password_file, dry_run, config, state)
 
@@ -64,7 +64,7 @@ def create_here(
     state: str | None = None,
 ) -> None:
     """Create a cluster, using this terminal for prompts and output. Shared by clusterctl and pvecm."""
-    from clusterd.admin import new_cluster
+    from clusterd.admin.cluster.create import create_cluster
     from clusterd.state.node_paths import node_paths
 
     can_ask = steps.is_interactive() and not ui.json
@@ -75,7 +75,7 @@ def create_here(
         prompt = "New password for adding nodes (empty: one-time tokens only)"
         return read_new_password(password_file, prompt, known_names)
 
-    result = new_cluster.create_cluster(
+    result = create_cluster(
         node_paths(config, state, ui.socket()),
         name,
         node,

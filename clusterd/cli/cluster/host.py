@@ -36,8 +36,8 @@ def install(ui: Terminal, prefix: str | None, destdir: str, compat: bool) -> Non
     `make install` runs this command. If you installed or updated clusterd with pip, run it yourself. With --destdir, it
     only writes files; to create users and directories, run `install` again on the target host.
     """
-    from clusterd.admin import create, this_host
-    from clusterd.admin.processes import service
+    from clusterd.admin.processes import service, this_host
+    from clusterd.admin.shared import this_node
     from clusterd.cli import complete, manual_pages
 
     target = this_host.choose_target(prefix, destdir)
@@ -46,7 +46,7 @@ def install(ui: Terminal, prefix: str | None, destdir: str, compat: bool) -> Non
         next_step = "To create users and directories, run `clusterctl install` on the target host."
     elif service.running_pid(checked_paths(ui)) is not None:
         next_step = "If you have updated clusterd, restart it: clusterctl node restart"
-    elif create.read_own_config(checked_paths(ui)) is not None:
+    elif this_node.read_own_config(checked_paths(ui)) is not None:
         next_step = "This host is in a cluster, but clusterd is not running. Start it: clusterctl start"
     else:
         next_step = _FIRST_STEPS
@@ -63,7 +63,7 @@ def uninstall(ui: Terminal, prefix: str | None, destdir: str) -> None:
     Stops this node's services first. The cluster still lists this host and expects its vote. To remove it from the
     cluster, run `clusterctl leave` before uninstalling.
     """
-    from clusterd.admin import this_host
+    from clusterd.admin.processes import this_host
 
     target = this_host.choose_target(prefix, destdir)
     result = this_host.uninstall_clusterd(target, checked_paths(ui), report=ui)
@@ -81,7 +81,7 @@ def start(ui: Terminal) -> None:
     The services are clusterd, clusterd-mount (/etc/pve) and clusterd-web. With systemd, they also start at every boot,
     together with clusterd-firewall. Without systemd, run this command after each boot.
     """
-    from clusterd.admin import this_host
+    from clusterd.admin.processes import this_host
 
     result = this_host.start_node(checked_paths(ui), ui.stopped_node, report=ui)
     ui.print_answer(result, lambda: "".join(result["changed"]) or f"clusterd is already running, pid {result['pid']}")
@@ -94,7 +94,7 @@ def stop(ui: Terminal) -> None:
     The node leaves the ring cleanly, so the other nodes notice immediately. It remains in the configuration, and its
     vote is still expected.
     """
-    from clusterd.admin import this_host
+    from clusterd.admin.processes import this_host
 
     result = this_host.stop_node(checked_paths(ui))
     ui.print_answer(result, lambda: "".join(result["changed"]) or "clusterd is already stopped")

@@ -7,7 +7,7 @@ from functools import partial
 
 import click
 
-from clusterd.admin.summaries import describe_password
+from clusterd.admin.shared.summaries import describe_password
 from clusterd.cli import options
 from clusterd.cli.cluster.join import wrap_fingerprint
 from clusterd.cli.cluster.new_password import read_new_password
@@ -26,11 +26,12 @@ def invite(ui: Terminal, ttl: float | None, dry_run: bool) -> None:
     On the new host, run `clusterctl join ADDR`, where ADDR is this node's address, and enter the token. It also
     verifies the certificate, so you do not have to compare fingerprints.
     """
-    from clusterd.admin import invitations, join_info
+    from clusterd.admin.cluster import join_info
+    from clusterd.admin.node.invite import create_token
     from clusterd.host import proxmox
 
     with ui.client() as client:
-        result = invitations.create_token(client, ttl, dry_run=dry_run)
+        result = create_token(client, ttl, dry_run=dry_run)
 
     def human() -> str:
         if dry_run:
@@ -52,10 +53,11 @@ def info(ui: Terminal, address: str | None, port: int | None) -> None:
     Prints a string with this node's address, certificate fingerprint and links. It contains no secrets. On the new
     host, run `clusterctl join STRING`. When a node leaves or is removed, the certificates and this string change.
     """
-    from clusterd.admin import invitations, join_info
+    from clusterd.admin.cluster import join_info
+    from clusterd.admin.node.invite import describe_connection
 
     with ui.client() as client:
-        result = invitations.describe_connection(client, address, port)
+        result = describe_connection(client, address, port)
     lines = [
         result["join_info"],
         "",
@@ -74,14 +76,14 @@ def info(ui: Terminal, address: str | None, port: int | None) -> None:
 @options.dry_run
 def password(ui: Terminal, password_file: str | None, remove: bool, dry_run: bool) -> None:
     """Set the password for adding nodes."""
-    from clusterd.admin import invitations
+    from clusterd.admin.node.invite import remove_password, set_password
 
     with ui.client() as client:
         if remove:
-            result = invitations.remove_password(client, dry_run=dry_run)
+            result = remove_password(client, dry_run=dry_run)
         else:
             read = partial(read_new_password, password_file, "New password for adding nodes")
-            result = invitations.set_password(client, read, dry_run=dry_run)
+            result = set_password(client, read, dry_run=dry_run)
     if not remove:
         text = describe_password(result, dry_run)
     elif dry_run:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clusterd.admin.names import site_name
+from clusterd.admin.shared.names import site_name
 from clusterd.cli import options, steps
 from clusterd.cli.declare import argument, command
 from clusterd.cli.terminal import Terminal
@@ -16,9 +16,9 @@ from clusterd.cli.values import Value, number
 from clusterd.client import Denied, UsageError
 
 if TYPE_CHECKING:
-    from clusterd.admin.join_info import JoinInfo
-    from clusterd.admin.membership import Membership, NodeOptions
-    from clusterd.admin.names import LinkAddress
+    from clusterd.admin.cluster.join_info import JoinInfo
+    from clusterd.admin.cluster.membership import Membership, NodeOptions
+    from clusterd.admin.shared.names import LinkAddress
 
 _COPY_TOKEN = "copy the whole token from `clusterctl node invite`"
 
@@ -58,7 +58,7 @@ def join(
     It asks for a token from `node invite`, or the cluster's password and code. A failure or an interrupt rolls
     everything back. Guests and storages come along; other files are quarantined (`fs discarded`).
     """
-    from clusterd.admin.membership import NodeOptions
+    from clusterd.admin.cluster.membership import NodeOptions
 
     questions = Questions(token_file, password_file, code_file)
     join_here(ui, addr, fingerprint, NodeOptions(links, nodeid, votes, site), questions, force, dry_run, config, state)
@@ -76,14 +76,15 @@ def join_here(
     state: str | None = None,
 ) -> None:
     """Join a cluster, using this terminal for prompts and output. Shared by clusterctl and pvecm."""
-    from clusterd.admin import join_info, new_node
+    from clusterd.admin.cluster import join_info
+    from clusterd.admin.cluster.join import join_cluster
     from clusterd.state.node_paths import node_paths
 
     paths = node_paths(config, state, ui.socket())
     paths.check_permission()
     member = join_info.decode(address)
     member = member._replace(fingerprint=fingerprint or member.fingerprint)
-    result = new_node.join_cluster(paths, member, node, questions, force=force, dry_run=dry_run, report=ui)
+    result = join_cluster(paths, member, node, questions, force=force, dry_run=dry_run, report=ui)
     ui.print_answer(result, lambda: _describe(result))
 
 
@@ -108,7 +109,7 @@ class Questions:
         return self._read_secret(member), "" if self.code_file is None else steps.read_code(self.code_file)
 
     def _read_secret(self, member: JoinInfo) -> str:
-        from clusterd.admin.https_client import check_reachable
+        from clusterd.admin.shared.https_client import check_reachable
         from clusterd.auth import tokens
 
         if self.token_file is not None:

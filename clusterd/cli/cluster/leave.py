@@ -27,7 +27,7 @@ def leave(
     The host becomes standalone: it deletes its cluster keys, but keeps its files and can change them. It can then join
     any cluster. Disconnect shared storage first, because two clusters must never use the same storage.
     """
-    from clusterd.admin.leave import leave_cluster
+    from clusterd.admin.cluster.leave import leave_cluster
     from clusterd.state.node_paths import node_paths
 
     result, name, others = leave_cluster(

@@ -12,7 +12,7 @@ from clusterd.cli.values import MEMBER, one_of
 from clusterd.text import label_list
 
 if TYPE_CHECKING:
-    from clusterd.admin.node_maintenance import Maintenance
+    from clusterd.admin.node.maintenance import Maintenance
 
 
 @command
@@ -26,7 +26,7 @@ def maintenance(ui: Terminal, node: str, state: str, dry_run: bool) -> int:
     keeps its vote. A guest that cannot move stays as it is. The command exits with 1 if such a guest may be running,
     or if one cannot return. Run it again to continue.
     """
-    from clusterd.admin.node_maintenance import set_maintenance
+    from clusterd.admin.node.maintenance import set_maintenance
     from clusterd.cli.hints import adapt_commands
 
     with ui.client() as client:
@@ -40,7 +40,7 @@ def maintenance(ui: Terminal, node: str, state: str, dry_run: bool) -> int:
 
 def _describe_remaining(result: Maintenance) -> str:
     """Name the guests that keep the command from being complete, and the next step. Return "" if there are none."""
-    from clusterd.admin.node_guests import describe_ways_out
+    from clusterd.admin.node.node_guests import describe_ways_out
 
     name, failed = result["node"], [one for one in result["guests"] if one["error"]]
     if not result["maintenance"] and failed:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clusterd.admin import recovery
+from clusterd.admin.cluster import recover as workflow
 from clusterd.cli.declare import command
 from clusterd.cli.hints import adapt_commands
 from clusterd.cli.steps import confirm
@@ -39,7 +39,7 @@ def recover(ui: Terminal, dry_run: bool, yes: int | None) -> int:
     cannot start because another file is damaged, the command repairs it and starts
     clusterd.
     """
-    result, summary, status = recovery.recover(
+    result, summary, status = workflow.recover(
         ui.client, ui.stopped_node, _Operator(ui, yes), dry_run=dry_run, report=ui
     )
     ui.print_answer(result, lambda: adapt_commands(ui, summary) if "damaged" in result else summary)
@@ -71,4 +71,8 @@ class _Operator:
         return plan["revision"]
 
     def confirm_loss(self) -> None:
-        confirm("Continue without this state? (yes/no)", self._yes == recovery.CONFIRMED, f"--yes {recovery.CONFIRMED}")
+        confirm(
+            "Continue without this state? (yes/no)",
+            self._yes == workflow.CONFIRMED,
+            f"--yes {workflow.CONFIRMED}",
+        )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from clusterd.admin.summaries import describe_removal
+from clusterd.admin.shared.summaries import describe_removal
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.steps import confirm
@@ -25,10 +25,10 @@ def remove(ui: Terminal, node: str, even_online: bool, force: bool, yes: bool, d
     cannot regain quorum even if it is restarted. Its files remain in nodes/NAME until you remove them. To add the node
     again, run `leave` and then `join` on that host.
     """
-    from clusterd.admin import removal
+    from clusterd.admin.node.remove import remove_node
 
     with ui.client() as client:
-        result = removal.remove_node(
+        result = remove_node(
             client,
             node,
             even_online=even_online,

@@ -22,7 +22,7 @@ def restart(ui: Terminal, wait: float | None) -> None:
     without a limit, as the Debian package does after an upgrade. While DLM runs
     on this node, it exits with 6.
     """
-    from clusterd.admin.restart import restart_node
+    from clusterd.admin.node.restart import restart_node
     from clusterd.cli.cluster.host import checked_paths
 
     paths = checked_paths(ui)

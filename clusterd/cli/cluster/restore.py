@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from clusterd.admin import names
+from clusterd.admin.shared import names
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.files.files import read_content
@@ -64,11 +64,11 @@ def restore(
     It skips private files, keys and rights unless PATH is the file itself. On a
     new host, it starts a cluster of one node, without arbiter or running guests.
     """
-    from clusterd.admin.backup import workflow
+    from clusterd.admin.backup.restore import RestoreOptions, restore_backup
     from clusterd.state.node_paths import node_paths
 
     backup, by_passphrase = _read(file, identity, passphrase_file)
-    wanted = workflow.RestoreOptions(
+    wanted = RestoreOptions(
         paths=paths,
         signer=signer,
         by_passphrase=by_passphrase,
@@ -79,7 +79,7 @@ def restore(
         in_lab=bool(ui.node or ui.lab),
     )
     own = node_paths(config, state, ui.socket())
-    result, summary, status = workflow.restore_backup(
+    result, summary, status = restore_backup(
         ui.client(), own, backup, wanted, _Operator(ui, yes), dry_run=dry_run, report=ui
     )
     ui.print_answer(result, lambda: summary)

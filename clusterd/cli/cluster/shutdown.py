@@ -30,7 +30,7 @@ def shutdown(ui: Terminal, timeout: int, yes: bool, dry_run: bool) -> int:
     power failure. The command needs no quorum, and asks only at a terminal, so a UPS can call it. Once begun, a
     shutdown cannot be cancelled. Exits with 1 if a host may still be on.
     """
-    from clusterd.admin.shutdown import shut_down
+    from clusterd.admin.cluster.shutdown import shut_down
 
     def ask(question: str) -> None:
         confirm(f"{question} (yes/no)", yes or not is_interactive())

@@ -28,7 +28,7 @@ def sleep(ui: Terminal, node: str, yes: bool, dry_run: bool) -> None:
     The last node with a vote cannot sleep. Asks first if one copy of the files would be left, or if guests would lose
     their protection.
     """
-    from clusterd.admin.sleep import sleep_node
+    from clusterd.admin.node.sleep import sleep_node
 
     with ui.client() as client:
         result = sleep_node(
@@ -47,8 +47,8 @@ def wake(ui: Terminal, node: str, timeout: float) -> int:
     you press its power button instead. This command also undoes an unfinished `node sleep`. Exits with 1 if a guest
     cannot return.
     """
-    from clusterd.admin.node_guests import describe_ways_out
-    from clusterd.admin.sleep import wake_node
+    from clusterd.admin.node.node_guests import describe_ways_out
+    from clusterd.admin.node.wake import wake_node
     from clusterd.cli.hints import adapt_commands
 
     with ui.client() as client:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clusterd.admin.expected_votes import set_expected
+from clusterd.admin.cluster.expected import set_expected
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.status.status import verdict_line

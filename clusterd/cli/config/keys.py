@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from clusterd.admin.summaries import describe_certificates, describe_reload
+from clusterd.admin.shared.summaries import describe_certificates, describe_reload
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import write_stderr
@@ -37,7 +37,7 @@ def keygen(ui: Terminal, file: str, dry_run: bool) -> None:
     This is only needed for clusters that are set up manually: `create` generates a key automatically, and `key rotate`
     replaces the key on all nodes.
     """
-    from clusterd.admin import keys
+    from clusterd.admin.access import keys
 
     result = keys.create_cluster_key(Path(file), dry_run=dry_run)
     done = "a new key would be written" if dry_run else "new key written, readable only by its owner"
@@ -53,7 +53,7 @@ def identity(ui: Terminal, config: str | None, dry_run: bool) -> None:
     If the private key does not exist, it is created in identity.key next to the configuration file. This is only needed
     for clusters that are set up manually: `create` and `join` do it automatically.
     """
-    from clusterd.admin import keys
+    from clusterd.admin.access import keys
     from clusterd.state.node_paths import node_paths
 
     result = keys.ensure_identity(node_paths(config, None, ui.socket()), dry_run=dry_run)
@@ -73,7 +73,7 @@ def updatecerts(ui: Terminal, force: bool, new_authority: bool, ssh: bool, yes: 
     crmsh and Proxmox VE's migration do. For them, run `updatecerts --ssh` on every node, and then again to accept the
     later keys.
     """
-    from clusterd.admin import keys
+    from clusterd.admin.access import keys
 
     def confirm_keys(new: list[str]) -> None:
         write_stderr("\n".join(["New SSH keys in the cluster's files:", *(f"  {key}" for key in new)]))

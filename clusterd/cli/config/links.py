@@ -7,7 +7,7 @@ from ipaddress import ip_network
 
 import click
 
-from clusterd.admin import names
+from clusterd.admin.shared import names
 from clusterd.cli import options
 from clusterd.cli.config.progress import confirmed_change, run_change
 from clusterd.cli.declare import argument, command
@@ -53,7 +53,7 @@ def add(
     dry_run: bool,
 ) -> None:
     """Add a link to all nodes."""
-    from clusterd.admin.reconfigure import add_link
+    from clusterd.admin.link.add import add_link
 
     workflow = partial(add_link, link=link, addresses=addresses, network=network, priority=priority, port=port)
     run_change(ui, partial(workflow, dry_run=dry_run))
@@ -68,7 +68,7 @@ def add(
 @confirmed_change
 def set_(ui: Terminal, link: int, addresses: _Pairs, priority: int | None, port: int | None, dry_run: bool) -> None:
     """Change a link's priority, port or addresses."""
-    from clusterd.admin.reconfigure import set_link
+    from clusterd.admin.link.set import set_link
 
     run_change(ui, partial(set_link, link=link, addresses=addresses, priority=priority, port=port, dry_run=dry_run))
 
@@ -79,6 +79,6 @@ def set_(ui: Terminal, link: int, addresses: _Pairs, priority: int | None, port:
 @confirmed_change
 def remove(ui: Terminal, link: int, dry_run: bool) -> None:
     """Remove a link from all nodes."""
-    from clusterd.admin.reconfigure import remove_link
+    from clusterd.admin.link.remove import remove_link
 
     run_change(ui, partial(remove_link, link=link, dry_run=dry_run))

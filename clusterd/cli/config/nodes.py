@@ -6,7 +6,7 @@ from functools import partial
 
 import click
 
-from clusterd.admin import names
+from clusterd.admin.shared import names
 from clusterd.cli import options
 from clusterd.cli.config.progress import confirmed_change, run_change
 from clusterd.cli.declare import argument, command
@@ -34,18 +34,18 @@ def set_(
 
     Votes change one at a time, so that two parts can never both be quorate.
     """
-    from clusterd.admin import reconfigure
+    from clusterd.admin.node import set as workflow
 
     if [votes, address, site].count(None) != 2 or (link is not None and address is None):
         raise UsageError(
             "specify either --votes V, --site NAME or --address ADDR [--link K]", "clusterctl node set --help"
         )
     if votes is not None:
-        run_change(ui, partial(reconfigure.set_votes, node=node, votes=votes, dry_run=dry_run))
+        run_change(ui, partial(workflow.set_votes, node=node, votes=votes, dry_run=dry_run))
     elif address is not None:
-        run_change(ui, partial(reconfigure.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
+        run_change(ui, partial(workflow.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
     else:
-        run_change(ui, partial(reconfigure.set_site, node=node, site=site or "", dry_run=dry_run))
+        run_change(ui, partial(workflow.set_site, node=node, site=site or "", dry_run=dry_run))
 
 
 @command
@@ -54,9 +54,9 @@ def set_(
 @options.dry_run
 def set_votes(ui: Terminal, node: str, votes: int, dry_run: bool) -> None:
     """Change a node's votes, like `node set NODE --votes V`."""
-    from clusterd.admin import reconfigure
+    from clusterd.admin.node import set as workflow
 
-    run_change(ui, partial(reconfigure.set_votes, node=node, votes=votes, dry_run=dry_run))
+    run_change(ui, partial(workflow.set_votes, node=node, votes=votes, dry_run=dry_run))
 
 
 @command
@@ -66,9 +66,9 @@ def set_votes(ui: Terminal, node: str, votes: int, dry_run: bool) -> None:
 @options.dry_run
 def set_address(ui: Terminal, node: str, address: str, link: int | None, dry_run: bool) -> None:
     """Change a node's address, like `node set NODE --address ADDR`."""
-    from clusterd.admin import reconfigure
+    from clusterd.admin.node import set as workflow
 
-    run_change(ui, partial(reconfigure.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
+    run_change(ui, partial(workflow.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
 
 
 @command
@@ -81,7 +81,7 @@ def rename(ui: Terminal, node: str, new: str, dry_run: bool) -> None:
     Its files move to nodes/NEW; storages, replication jobs and placement rules get the new name.
     Then rename the host to match. If the command is interrupted, run it again.
     """
-    from clusterd.admin.rename import rename_node
+    from clusterd.admin.node.rename import rename_node
 
     run_change(ui, partial(rename_node, wanted=node, new=new, dry_run=dry_run))
 
@@ -96,7 +96,8 @@ def rename_either(ui: Terminal, new: str | None, cluster: str | None, node: str 
 
     Use `rename --cluster NEW`. `rename --node OLD NEW` is the same as `node rename`.
     """
-    from clusterd.admin.rename import rename_cluster, rename_node
+    from clusterd.admin.cluster.rename import rename_cluster
+    from clusterd.admin.node.rename import rename_node
 
     if cluster is not None and node is None:
         if new is not None:

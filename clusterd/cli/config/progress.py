@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
-from clusterd.admin.summaries import describe_effect
+from clusterd.admin.shared.summaries import describe_effect
 from clusterd.cli.output import styled, write
 from clusterd.cli.terminal import Terminal
 from clusterd.client import ClientError
@@ -36,7 +36,7 @@ def confirmed_change(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def run_change(ui: Terminal, workflow: Callable[..., Reconfigured]) -> None:
-    """Run a workflow of clusterd/admin/reconfigure.py with a client and a report, and print its result."""
+    """Run a workflow of clusterd/admin/shared/config_change.py with a client and a report, and print its result."""
     with ui.client() as client:
         result = workflow(client, report=ChangeProgress(ui))
     if ui.json:

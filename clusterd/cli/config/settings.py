@@ -7,8 +7,8 @@ from functools import partial
 
 import click
 
-from clusterd.admin import names
-from clusterd.admin.summaries import describe_reload, describe_undo
+from clusterd.admin.shared import names
+from clusterd.admin.shared.summaries import describe_reload, describe_undo
 from clusterd.cli import options
 from clusterd.cli.config.progress import ChangeProgress, confirmed_change, run_change
 from clusterd.cli.declare import argument, command
@@ -20,7 +20,7 @@ from clusterd.text import printable
 
 
 def _complete_key(ui: Terminal, typed: str) -> Iterable[str]:
-    from clusterd.admin.settings import list_defaults
+    from clusterd.admin.config.get import list_defaults
 
     return list_defaults().keys() - {"totem.config_version", "totem.key"}
 
@@ -41,7 +41,7 @@ def get(ui: Terminal, key: str) -> None:
     If the key is not set, this prints its default, with a note on stderr. Nodes and links have their numbers in the
     key, as in nodelist.node.1.name and totem.interface.0.mcastport.
     """
-    from clusterd.admin.settings import read_setting
+    from clusterd.admin.config.get import read_setting
 
     with ui.client() as client:
         result = read_setting(client, key)
@@ -63,7 +63,7 @@ def get(ui: Terminal, key: str) -> None:
 @confirmed_change
 def set_(ui: Terminal, key: str, value: str | None, unset: bool, dry_run: bool) -> None:
     """Change a key in corosync.conf."""
-    from clusterd.admin.reconfigure import set_key
+    from clusterd.admin.config.set import set_key
 
     if (value is None) != unset:
         raise UsageError("specify either a value or --unset", "clusterctl config set --help")
@@ -79,7 +79,7 @@ def edit(ui: Terminal, dry_run: bool) -> None:
     Uses $VISUAL or $EDITOR, and increments config_version for you. If the nodes reject your text, you can edit it
     again. A private copy is kept until the text is applied.
     """
-    from clusterd.admin.reconfigure import replace_text
+    from clusterd.admin.config.edit import replace_text
     from clusterd.cli import steps
     from clusterd.cli.files.editor import PrivateCopy, interrupt_on_signals
 

@@ -57,7 +57,7 @@ def discarded(
     directory restores its contents and never removes files. Exits 6 if the tree
     contains a different version of a file, which is then kept.
     """
-    from clusterd.admin.files.restoring import restore_quarantined
+    from clusterd.admin.files.restore import restore_quarantined
     from clusterd.jobs import quarantine
 
     paths, restore = [tree_path(path).strip("/") for path in given], restore or everything

@@ -10,7 +10,7 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterd.admin.files.editing import Clash, open_file, save_file
+from clusterd.admin.files.edit import Clash, open_file, save_file
 from clusterd.cli import options
 from clusterd.cli.declare import command
 from clusterd.cli.files.editor import PrivateCopy, interrupt_on_signals

@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from clusterd.admin.labs import complete_lab
+from clusterd.admin.lab.up import complete_lab
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import command_name, write
 from clusterd.cli.terminal import Terminal

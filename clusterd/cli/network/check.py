@@ -19,7 +19,7 @@ from clusterd.netcheck.ports import parse_links, parse_ports
 from clusterd.text import format_percent
 
 if TYPE_CHECKING:
-    from clusterd.admin.network_check import Listening
+    from clusterd.admin.link.check import Listening
     from clusterd.control.responses.network import ProbeHeard
 
 _HELP = "clusterctl link check --help"
@@ -55,7 +55,7 @@ def check(
     from this node to all other nodes. If there is no cluster yet, run it with --listen on one host, then run the
     printed command on the other and enter the code. Exits 0 if the network is good or usable, else 1.
     """
-    from clusterd.admin import network_check
+    from clusterd.admin.link import check as workflow
 
     code = None if code_file is None else _parse_code(read_secret(code_file))
     if listen:
@@ -64,7 +64,7 @@ def check(
         code, seconds = code or one_time_code.create_code(), seconds or _LISTEN_SECONDS
         with _connect(ui) as client:
             on_ready = partial(_print_command, ui, code, seconds)
-            received = network_check.listen(client, code, seconds, on_ready, addresses, links or ports)
+            received = workflow.listen(client, code, seconds, on_ready, addresses, links or ports)
         ui.print_answer(received, lambda: _describe_received(received["heard"]))
         return 0
     if links or ports:
@@ -73,12 +73,12 @@ def check(
         prompt = "Code from `clusterctl link check --listen` on the other host"
         code = code or _parse_code(prompt_secret(prompt, f"clusterctl link check {' '.join(addresses)} --code-file"))
         with _connect(ui) as client:
-            result = network_check.measure_host(client, addresses, code, seconds or 1.0)
+            result = workflow.measure_host(client, addresses, code, seconds or 1.0)
     elif code:
         raise UsageError("missing argument ADDR, the other host's address", _HELP)
     else:
         with ui.client() as client:
-            result = network_check.measure_members(client, seconds or 1.0)
+            result = workflow.measure_members(client, seconds or 1.0)
 
     def human() -> Any:
         from clusterd.cli.network import render

@@ -9,7 +9,7 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from clusterd.admin.network_check import Finding
+from clusterd.admin.link.check import Finding
 from clusterd.control.responses.network import ProbeRow
 from clusterd.text import format_milliseconds, format_percent, printable
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from shlex import quote
 from typing import Any
 
-from clusterd.admin import names
-from clusterd.admin.summaries import describe_certificates, describe_jobs, describe_review
+from clusterd.admin.shared import names
+from clusterd.admin.shared.summaries import describe_certificates, describe_jobs, describe_review
 from clusterd.cli.output import write, write_stderr
 from clusterd.cli.pvecm.clusterctl import run_like_clusterctl
 from clusterd.cli.pvecm.status import connect
@@ -19,7 +19,7 @@ from clusterd.text import printable
 
 def create(clustername: str, nodeid: int | None, votes: int | None, **links: names.LinkAddress | None) -> int:
     """Ask for a password for adding nodes, then create the cluster."""
-    from clusterd.admin.membership import NodeOptions
+    from clusterd.admin.cluster.membership import NodeOptions
     from clusterd.cli.cluster.create import create_here
 
     node = NodeOptions(names.given_links(links), nodeid, votes)
@@ -36,7 +36,7 @@ def add(
     **links: names.LinkAddress | None,
 ) -> int:
     """Ask for the cluster's password or a one-time token, then join the cluster."""
-    from clusterd.admin.membership import NodeOptions
+    from clusterd.admin.cluster.membership import NodeOptions
     from clusterd.cli.cluster.join import Questions, join_here
 
     if use_ssh:
@@ -56,13 +56,13 @@ def delnode(node: str) -> int:
     removed nor killed, because its vote may be needed for quorum. Guests on the node do not prevent its removal: the
     host may continue to run them outside the cluster.
     """
-    from clusterd.admin import removal
-    from clusterd.admin.node_lookup import find_node
+    from clusterd.admin.node import remove
+    from clusterd.admin.shared.node_lookup import find_node
 
     with connect() as client:
         try:
             find_node(client, node)  # for Proxmox VE, an unknown node is an error
-            result = removal.remove_node(client, node, force=True, confirm=lambda question: None)
+            result = remove.remove_node(client, node, force=True, confirm=lambda question: None)
         except UsageError:
             raise Failure("Cannot delete myself from cluster!") from None
     if not result["changed"]:
@@ -79,7 +79,7 @@ def delnode(node: str) -> int:
 
 def certificates(force: bool | None, silent: bool | None, **_: Any) -> int:
     """Create missing certificates and renew expiring ones."""
-    from clusterd.admin.keys import update_certificates
+    from clusterd.admin.access.keys import update_certificates
 
     def update(ui: Terminal) -> None:
         with ui.client() as client:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from clusterd.admin.names import cluster_name, link_address
+from clusterd.admin.shared.names import cluster_name, link_address
 from clusterd.cli.pvecm.syntax import Command, Parameter, integer
 
 LINKS = tuple(

@@ -9,7 +9,7 @@ from clusterd.client.errors import ClientError, Denied, Failed, NoDaemon, UsageE
 
 def expected(expected: int) -> int:
     """Set the expected votes. Like Proxmox VE, print nothing on success."""
-    from clusterd.admin.expected_votes import set_expected
+    from clusterd.admin.cluster.expected import set_expected
 
     try:
         with connect() as client:

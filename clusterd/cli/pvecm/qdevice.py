@@ -20,7 +20,7 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
     force: replace an existing arbiter, and allow an odd number of nodes. With an odd number, the arbiter gets the same
            number of votes as in Proxmox VE.
     """
-    from clusterd.admin.quorum_device import Arbiter
+    from clusterd.admin.arbiter.setup_steps import Arbiter
     from clusterd.cli.cluster.arbiter import set_up_here
     from quorum.device.types import DEFAULT_PORT
 
@@ -39,8 +39,8 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
 
 def remove() -> int:
     """Remove the arbiter without asking."""
-    from clusterd.admin.arbiter import remove_arbiter
-    from clusterd.admin.report import Recorder
+    from clusterd.admin.arbiter.remove import remove_arbiter
+    from clusterd.admin.shared.report import Recorder
 
     def remove_silently(ui: Terminal) -> None:
         with ui.client() as client:

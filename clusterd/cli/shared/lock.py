@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from clusterd.admin.locked_command import run_locked
+from clusterd.admin.lock.run import run_locked
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error

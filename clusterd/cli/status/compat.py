@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from clusterd.admin.compat_problems import find_problems
+from clusterd.admin.processes.compat_problems import find_problems
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.control.codes import DEFAULT_SOCKET

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from clusterd.admin.full_status import full_status
+from clusterd.admin.cluster.status import full_status
 from clusterd.cli.declare import command
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal

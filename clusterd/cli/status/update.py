@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from clusterd.admin.update_report import UpdateReport, check_update
+from clusterd.admin.cluster.update_status import UpdateReport, check_update
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.text import printable

@@ -1,7 +1,8 @@
 """Reserves the guest numbers and adds the storages of a joining host, and undoes both if its join fails.
 
 A number is reserved by a placeholder at the path of the guest's file, because the tree refuses a second guest with that
-number. The host replaces the placeholders itself, before it requests its vote (clusterd/admin/belongings.py).
+number. The host replaces the placeholders itself, before it requests its vote
+(clusterd/admin/cluster/join_belongings.py).
 
 Nothing that the host sends can affect another node. All paths are in the host's own directory. A storage never replaces
 another one, and only the host is added to its list of nodes.

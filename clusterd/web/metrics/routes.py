@@ -14,7 +14,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
-from clusterd.admin.full_status import read_full_status
+from clusterd.admin.cluster.status import read_full_status
 from clusterd.client import AsyncClient, ClientError
 from clusterd.host import extensions
 from clusterd.host.certificate_fields import read_certificate

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from clusterd.admin import join_info
+from clusterd.admin.cluster import join_info
 from clusterd.auth import tokens
 from clusterd.client import UsageError
 from clusterd.control.errors import first_problem

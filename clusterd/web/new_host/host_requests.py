@@ -11,7 +11,8 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, StringConstraints, TypeAdapter
 
-from clusterd.admin import join_info, names
+from clusterd.admin.cluster import join_info
+from clusterd.admin.shared import names
 from transport.ids import MAX_LINKS
 
 MAX_REQUEST = 32 * 1024  # bytes

@@ -18,8 +18,8 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, TypedDict
 
-from clusterd.admin import addresses, create
 from clusterd.admin.processes.detached import service_environment
+from clusterd.admin.shared import addresses, this_node
 from clusterd.auth import certificates
 from clusterd.auth.credentials import WEB_USER
 from clusterd.client import Client, ClientError, Failed, UsageError
@@ -63,7 +63,7 @@ def serve_setup_page(address: str | None, on_open: Callable[[OpenPage], None], s
     Raises Denied and Failed.
     """
     require_root()
-    name = create.host_name()
+    name = this_node.host_name()
     address = address or _own_address(name)
     certificate = _temporary_certificate(name, address)
     secret = secrets.token_urlsafe(24)

@@ -18,7 +18,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from clusterd.admin.surroundings import find_surroundings
+from clusterd.admin.cluster.surroundings import find_surroundings
 from clusterd.control.errors import first_problem
 from clusterd.host.children import start_detached
 from clusterd.web.new_host.host_requests import MAX_REQUEST, Create, Join, ListNetworks, read_request

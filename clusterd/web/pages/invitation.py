@@ -8,7 +8,7 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from clusterd.admin.join_info import format_member
+from clusterd.admin.cluster.join_info import format_member
 from clusterd.auth.tokens import token_path
 from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status

@@ -14,7 +14,7 @@ from urllib.parse import quote
 from starlette.requests import Request
 from starlette.responses import PlainTextResponse, RedirectResponse, Response
 
-from clusterd.admin.full_status import read_full_status
+from clusterd.admin.cluster.status import read_full_status
 from clusterd.auth.sessions import Ticket
 from clusterd.client import AsyncClient, ClientError, Denied
 from clusterd.control.responses.status import Status

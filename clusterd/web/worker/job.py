@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from clusterd.admin.errors import explain_errors
+from clusterd.admin.shared.errors import explain_errors
 from clusterd.auth.audit import find_origin
 from clusterd.client import Client, ClientError, NoQuorum, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -128,7 +128,7 @@ class Job:
             self._send_line({"+": "added", "-": "removed"}.get(line[:1], "plain"), line)
 
     def show_effect(self, preview: Reloaded) -> None:
-        from clusterd.admin.summaries import describe_effect
+        from clusterd.admin.shared.summaries import describe_effect
 
         self.note(describe_effect(preview))
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from clusterd.admin import join_info, new_cluster, new_node
-from clusterd.admin.membership import NodeOptions
-from clusterd.admin.names import LinkAddress
+from clusterd.admin.cluster import create, join, join_info
+from clusterd.admin.cluster.membership import NodeOptions
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.auth import tokens
 from clusterd.auth.password import find_weakness
 from clusterd.client import Denied, UsageError
@@ -20,7 +20,7 @@ from clusterd.web.new_host.host_requests import Create, Join, read_request
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from clusterd.admin.report import Changes
+    from clusterd.admin.shared.report import Changes
     from clusterd.web.worker.job import Job
 
 
@@ -35,7 +35,7 @@ def set_up_host(job: Job) -> Changes:
         member = join_info.decode(request.member)
         member = member._replace(fingerprint=request.fingerprint or member.fingerprint)
         answers = _Answers(request)
-        joined = new_node.join_cluster(paths, member, node, answers, force=request.force, dry_run=dry_run, report=job)
+        joined = join.join_cluster(paths, member, node, answers, force=request.force, dry_run=dry_run, report=job)
         state = "is already in" if not joined["changed"] else "would join" if dry_run else "is now a member of"
         job.note(f"{joined['node']['name']} {state} cluster {joined['cluster']}")
         return joined
@@ -45,7 +45,7 @@ def set_up_host(job: Job) -> Changes:
             raise UsageError(weakness, "use several random words or random characters")
         return request.password
 
-    result = new_cluster.create_cluster(
+    result = create.create_cluster(
         paths, request.name, node, get_password=get_password, choose_address=None, dry_run=dry_run, report=job
     )
     if result.get("exists"):

@@ -10,12 +10,12 @@ from functools import partial
 from ipaddress import ip_network
 from typing import TYPE_CHECKING, Any
 
-from clusterd.admin import names
+from clusterd.admin.shared import names
 from clusterd.client import UsageError
 from clusterd.host import extensions
 
 if TYPE_CHECKING:
-    from clusterd.admin.report import Changes
+    from clusterd.admin.shared.report import Changes
     from clusterd.auth.credentials import Role
     from clusterd.web.worker.job import Job
 
@@ -67,18 +67,19 @@ def _examine(job: Job) -> Result:
 @_workflow("node invite")
 def _invite(job: Job) -> Result:
     """Create an invitation token for a new node, and return it together with the cluster's connection details."""
-    from clusterd.admin import invitations
+    from clusterd.admin.node import invite
 
-    token = invitations.create_token(job.client, None, dry_run=False)
-    return {**invitations.describe_connection(job.client, None, job.number("--port", 1, 65535)), **token}
+    token = invite.create_token(job.client, None, dry_run=False)
+    return {**invite.describe_connection(job.client, None, job.number("--port", 1, 65535)), **token}
 
 
 @_workflow("node remove")
 def _remove_node(job: Job) -> Result:
-    from clusterd.admin import removal, summaries
+    from clusterd.admin.node import remove
+    from clusterd.admin.shared import summaries
 
     node, online, force = job.text("NODE"), job.has("--leave"), job.has("--force")
-    result = removal.remove_node(
+    result = remove.remove_node(
         job.client, node, even_online=online, force=force, confirm=job.confirm, dry_run=job.dry_run, report=job
     )
     return _summarize(job, result, summaries.describe_removal(job.client, result))
@@ -86,7 +87,7 @@ def _remove_node(job: Job) -> Result:
 
 @_workflow("node set")
 def _set_node(job: Job) -> Result:
-    from clusterd.admin.reconfigure import set_address, set_votes
+    from clusterd.admin.node.set import set_address, set_votes
 
     if job.has("--votes"):
         return set_votes(job.client, job.text("NODE"), job.number("--votes", 0, 65535), dry_run=job.dry_run, report=job)
@@ -96,21 +97,21 @@ def _set_node(job: Job) -> Result:
 
 @_workflow("node rename")
 def _rename_node(job: Job) -> Result:
-    from clusterd.admin.rename import rename_node
+    from clusterd.admin.node.rename import rename_node
 
     return rename_node(job.client, job.text("NODE"), job.parse("NEW", names.node_name), dry_run=job.dry_run, report=job)
 
 
 @_workflow("rename")
 def _rename_cluster(job: Job) -> Result:
-    from clusterd.admin.rename import rename_cluster
+    from clusterd.admin.cluster.rename import rename_cluster
 
     return rename_cluster(job.client, job.parse("--cluster", names.cluster_name), dry_run=job.dry_run, report=job)
 
 
 @_workflow("link add")
 def _add_link(job: Job) -> Result:
-    from clusterd.admin.reconfigure import add_link
+    from clusterd.admin.link.add import add_link
 
     network = str(job.parse("--network", ip_network)) if job.has("--network") else None
     return add_link(job.client, **_read_link(job), network=network, dry_run=job.dry_run, report=job)
@@ -118,7 +119,7 @@ def _add_link(job: Job) -> Result:
 
 @_workflow("link set")
 def _set_link(job: Job) -> Result:
-    from clusterd.admin.reconfigure import set_link
+    from clusterd.admin.link.set import set_link
 
     return set_link(job.client, **_read_link(job), dry_run=job.dry_run, report=job)
 
@@ -137,14 +138,14 @@ def _read_link(job: Job) -> dict[str, Any]:
 
 @_workflow("link remove")
 def _remove_link(job: Job) -> Result:
-    from clusterd.admin.reconfigure import remove_link
+    from clusterd.admin.link.remove import remove_link
 
     return remove_link(job.client, job.number("K", 0, 7), dry_run=job.dry_run, report=job)
 
 
 @_workflow("config set")
 def _set_key(job: Job) -> Result:
-    from clusterd.admin.reconfigure import set_key
+    from clusterd.admin.config.set import set_key
 
     value = None if job.has("--unset") else job.text("VALUE")
     return set_key(job.client, job.parse("KEY", names.config_key), value, dry_run=job.dry_run, report=job)
@@ -152,7 +153,7 @@ def _set_key(job: Job) -> Result:
 
 @_workflow("config undo")
 def _undo(job: Job) -> Result:
-    from clusterd.admin.summaries import describe_undo
+    from clusterd.admin.shared.summaries import describe_undo
 
     result = job.client.config_back(dry_run=job.dry_run)
     return _summarize(job, result, describe_undo(result, job.dry_run))
@@ -160,7 +161,7 @@ def _undo(job: Job) -> Result:
 
 @_workflow("expected")
 def _set_expected(job: Job) -> Result:
-    from clusterd.admin.expected_votes import set_expected
+    from clusterd.admin.cluster.expected import set_expected
 
     verdict, differs = set_expected(job.client, votes := job.number("N", 1, 0xFFFFFFFF), job.dry_run)
     done = "are already" if not differs else "can be set to" if job.dry_run else "were set to"
@@ -170,8 +171,8 @@ def _set_expected(job: Job) -> Result:
 
 @_workflow("arbiter setup")
 def _set_up_arbiter(job: Job) -> Result:
-    from clusterd.admin.arbiter import set_up_arbiter
-    from clusterd.admin.quorum_device import Arbiter
+    from clusterd.admin.arbiter.setup import set_up_arbiter
+    from clusterd.admin.arbiter.setup_steps import Arbiter
     from quorum.device.types import DEFAULT_PORT
 
     def read_token() -> str:
@@ -189,7 +190,7 @@ def _set_up_arbiter(job: Job) -> Result:
 
 @_workflow("arbiter remove")
 def _remove_arbiter(job: Job) -> Result:
-    from clusterd.admin.arbiter import remove_arbiter
+    from clusterd.admin.arbiter.remove import remove_arbiter
 
     return _summarize(job, *remove_arbiter(job.client, confirm=job.confirm, dry_run=job.dry_run, report=job))
 
@@ -199,15 +200,16 @@ def _remove_arbiter(job: Job) -> Result:
 
 @_workflow("password")
 def _set_password(job: Job) -> Result:
-    from clusterd.admin import invitations, summaries
+    from clusterd.admin.node import invite
+    from clusterd.admin.shared import summaries
 
-    result = invitations.set_password(job.client, job.read_new_password, dry_run=job.dry_run)
+    result = invite.set_password(job.client, job.read_new_password, dry_run=job.dry_run)
     return _summarize(job, result, summaries.describe_password(result, job.dry_run))
 
 
 @_workflow("key rotate")
 def _rotate_key(job: Job) -> Result:
-    from clusterd.admin.summaries import describe_reload
+    from clusterd.admin.shared.summaries import describe_reload
 
     result = job.client.rotate_key(dry_run=job.dry_run)
     return _summarize(job, result, describe_reload(result, job.dry_run))
@@ -215,7 +217,8 @@ def _rotate_key(job: Job) -> Result:
 
 @_workflow("updatecerts")
 def _update_certificates(job: Job) -> Result:
-    from clusterd.admin import keys, summaries
+    from clusterd.admin.access import keys
+    from clusterd.admin.shared import summaries
 
     result = keys.update_certificates(
         job.client, force=job.has("--force"), new_authority=False, confirm_ssh_keys=None, dry_run=job.dry_run
@@ -226,14 +229,14 @@ def _update_certificates(job: Job) -> Result:
 @_workflow("user list")
 def _list_accounts(job: Job) -> Result:
     """Return the users and the API tokens."""
-    from clusterd.admin import accounts
+    from clusterd.admin.access import accounts
 
     return {"users": accounts.list_users(job.client), "tokens": accounts.list_tokens(job.client)}
 
 
 @_workflow("user add", "user password", "user reset-totp", "user remove", "api-token remove")
 def _change_account(job: Job) -> Result:
-    from clusterd.admin import accounts
+    from clusterd.admin.access import accounts
 
     name = job.parse("NAME", accounts.parse_name)
     password = partial(job.read_new_password, (name,))
@@ -250,7 +253,7 @@ def _change_account(job: Job) -> Result:
 
 @_workflow("api-token create")
 def _create_token(job: Job) -> Result:
-    from clusterd.admin import accounts
+    from clusterd.admin.access import accounts
 
     name, lifetime = job.parse("NAME", accounts.parse_name), job.parse("--days", accounts.parse_lifetime)
     result = accounts.create_token(job.client, name, _read_role(job), lifetime, dry_run=job.dry_run)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from clusterd.admin import addresses
-from clusterd.admin.names import LinkAddress
+from clusterd.admin.shared import addresses
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.client import UsageError
 from clusterd.config.values import parse_ip
 from clusterd.host import resolver

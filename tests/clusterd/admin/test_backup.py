@@ -18,7 +18,7 @@ from cfs.io.opening import open_store
 from cfs.log.disk_requests import StoreHealth
 from clusterd.admin.backup import archive, encryption, new_host, restored_tree
 from clusterd.admin.backup.archive import Backup
-from clusterd.admin.names import LinkAddress
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.client import ClientError, Denied, Failed, UsageError
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.mount.mirror import File

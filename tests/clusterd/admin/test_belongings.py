@@ -8,9 +8,10 @@ from typing import Any
 import pytest
 
 from cfs.limits import INLINE_BYTES
-from clusterd.admin import leave, storages
-from clusterd.admin.belongings import Belongings, read_belongings, write_guests
-from clusterd.admin.report import Recorder
+from clusterd.admin.cluster import leave
+from clusterd.admin.cluster.join_belongings import Belongings, read_belongings, write_guests
+from clusterd.admin.processes import storages
+from clusterd.admin.shared.report import Recorder
 from clusterd.client import Client, Conflict, Failed
 from clusterd.config.joining_guests import PLACEHOLDER
 from clusterd.host import extensions

@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import create, new_config
+from clusterd.admin.cluster import create_config, create_steps
+from clusterd.admin.cluster.create_config import NewCluster
 from clusterd.admin.importing import old_config, programs
 from clusterd.admin.importing.programs import COROSYNC, PACEMAKER, Program
-from clusterd.admin.names import LinkAddress
-from clusterd.admin.new_config import NewCluster
 from clusterd.admin.processes import service
+from clusterd.admin.shared import this_node
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.client import Conflict, Failed
 from clusterd.config import authkey
 from clusterd.config.schema import NodeSelector, load_config
@@ -32,7 +33,7 @@ def place(root: Path) -> NodePaths:
 def test_r047_a_new_cluster_has_one_node_with_one_vote() -> None:
     """The new configuration has one node, one vote, and the given links with their priorities."""
     public = authkey.public_half(bytes(32))
-    config = load_config(new_config.create_config(NEW, public), NodeSelector(node=NEW.node))
+    config = load_config(create_config.create_config(NEW, public), NodeSelector(node=NEW.node))
     assert (config.cluster_name, config.config_version, config.warnings) == ("prod", 1, ())
     assert config.quorum.votes == {1: 1}
     assert {k: (link.port, link.priority) for k, link in config.transport.links.items()} == {
@@ -52,12 +53,12 @@ def test_v08_an_interrupted_creation_leaves_no_partial_cluster(tmp_path: Path, m
     where.make_directories()
     where.authkey.write_bytes(b"short")
     with pytest.raises(Failed):
-        create.create_cluster(where, NEW, lambda _: None)
+        create_steps.create_cluster(where, NEW, lambda _: None)
     assert not where.config.exists()
     where.authkey.unlink()
     for _ in range(2):
         with pytest.raises(Failed, match="no daemon"):
-            create.create_cluster(where, NEW, lambda _: None)
+            create_steps.create_cluster(where, NEW, lambda _: None)
     text, key = where.config.read_bytes(), authkey.read_identity(where.identity)
     assert authkey.public_half(key).hex().encode() in text
 
@@ -67,18 +68,18 @@ def test_a_host_in_a_cluster_cannot_create_another(tmp_path: Path) -> None:
     where = place(tmp_path)
     where.make_directories()
     public = authkey.public_half(bytes(32))
-    where.config.write_bytes(new_config.create_config(replace(NEW, cluster="other"), public))
+    where.config.write_bytes(create_config.create_config(replace(NEW, cluster="other"), public))
     with pytest.raises(Conflict, match="this host is already in a cluster: other, with 1 node") as refused:
-        create.find_same_cluster(where, NEW.cluster)
+        create_steps.find_same_cluster(where, NEW.cluster)
     assert "clusterctl leave" in refused.value.hint
 
 
 def test_a_renamed_node_is_still_in_its_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After `rename --node`, the node's name may differ from the host's."""
-    text = new_config.create_config(replace(NEW, node="web"), authkey.public_half(bytes(32)))
+    text = create_config.create_config(replace(NEW, node="web"), authkey.public_half(bytes(32)))
     found = load_config(text, NodeSelector(node="web"))
-    monkeypatch.setattr(create, "read_own_config", lambda _: found)
-    assert create.find_same_cluster(place(tmp_path), "prod") is found
+    monkeypatch.setattr(this_node, "read_own_config", lambda _: found)
+    assert create_steps.find_same_cluster(place(tmp_path), "prod") is found
 
 
 @pytest.mark.parametrize(
@@ -101,8 +102,8 @@ def test_a_cluster_of_corosync_is_not_replaced(
     old_config.CONFIG.write_text(f"nodelist {{\n{nodes}}}\n")
     where = node_paths(None, None, DEFAULT_SOCKET)
     if not reason:
-        create.check_no_corosync_cluster(where)
+        this_node.check_no_corosync_cluster(where)
         return
     with pytest.raises(Conflict, match=reason) as refused:
-        create.check_no_corosync_cluster(where)
+        this_node.check_no_corosync_cluster(where)
     assert "clusterctl import" in refused.value.hint

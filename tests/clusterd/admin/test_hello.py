@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.admin import join
+from clusterd.admin.cluster import join_steps
 from clusterd.control.codes import JOIN_VERSION
 
 
@@ -38,8 +38,8 @@ class Member:
 def test_comparing_the_fingerprint_does_not_change_the_measured_clock_difference(monkeypatch: pytest.MonkeyPatch):
     """The clocks are compared only after the user has confirmed the certificate, because confirming takes time."""
     clock = Clock()
-    monkeypatch.setattr(join, "time", clock)
+    monkeypatch.setattr(join_steps, "time", clock)
     nothing, request = cast(Any, None), cast(Any, SimpleNamespace(site=""))
-    joining = join.JoinAttempt(nothing, nothing, cast(Any, Member(clock)), request, print)
+    joining = join_steps.JoinAttempt(nothing, nothing, cast(Any, Member(clock)), request, print)
     assert joining.contact_member() == "prod"
     assert joining._skew == pytest.approx(-0.2)

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import create
 from clusterd.admin.processes import service
+from clusterd.admin.shared import this_node
 from clusterd.client import UsageError
 from clusterd.health.problems import host_name_problem
 from clusterd.host import deadlines
@@ -17,9 +17,9 @@ from clusterd.state.node_paths import NodePaths
     ("name", "better"), [("pve_4", "pve-4"), ("-a b-", "a-b"), ("x" * 64, "x" * 63), ("_", "node1")]
 )
 def test_an_odd_host_name_is_refused_with_a_better_one(monkeypatch: pytest.MonkeyPatch, name: str, better: str) -> None:
-    monkeypatch.setattr(create, "host_name", lambda: name)
+    monkeypatch.setattr(this_node, "host_name", lambda: name)
     with pytest.raises(UsageError, match="this host is named") as caught:
-        create.new_node_name()
+        this_node.new_node_name()
     assert f"`hostnamectl set-hostname {better}`" in caught.value.hint
 
 

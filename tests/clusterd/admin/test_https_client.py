@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import https_client
-from clusterd.admin.https_client import HttpsClient, check_reachable, find_port, trust_fingerprint
-from clusterd.admin.join_info import JoinInfo
+from clusterd.admin.cluster.join_info import JoinInfo
+from clusterd.admin.shared import https_client
+from clusterd.admin.shared.https_client import HttpsClient, check_reachable, find_port, trust_fingerprint
 from clusterd.auth import certificates, tokens
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Denied, Failed, UsageError

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from clusterd.admin import reconfigure
+from clusterd.admin.shared import config_change
 from clusterd.config import amend
 from clusterd.jobs import config_edit
 
@@ -29,7 +29,7 @@ def notes_after(run: Callable[[Mock], object]) -> list[str]:
 
 
 def test_a_requested_change_says_how_to_undo_it() -> None:
-    (note,) = notes_after(lambda client: reconfigure.apply_change(client, EDIT, False, Mock(waiting=nullcontext), ""))
+    (note,) = notes_after(lambda client: config_change.apply_change(client, EDIT, False, Mock(waiting=nullcontext), ""))
     assert "clusterctl config undo" in note
 
 

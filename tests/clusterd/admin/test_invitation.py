@@ -7,8 +7,8 @@ import json
 
 import pytest
 
-from clusterd.admin import join_info
-from clusterd.admin.join_info import JoinInfo
+from clusterd.admin.cluster import join_info
+from clusterd.admin.cluster.join_info import JoinInfo
 from clusterd.client import UsageError
 
 FOUND = JoinInfo("192.0.2.1", 8006, ":".join(["AB"] * 32), "prod", {0: "192.0.2.1", 1: "198.51.100.1"})

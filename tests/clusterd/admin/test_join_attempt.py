@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 
 from cfs.limits import LEVEL
-from clusterd.admin import join, join_info
-from clusterd.admin.belongings import Belongings
-from clusterd.admin.join import JoinAttempt, JoinRequest
-from clusterd.admin.names import LinkAddress
+from clusterd.admin.cluster import join_info, join_steps
+from clusterd.admin.cluster.join_belongings import Belongings
+from clusterd.admin.cluster.join_steps import JoinAttempt, JoinRequest
 from clusterd.admin.processes.service import Started
-from clusterd.admin.undo import guard
+from clusterd.admin.shared import guard
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.client import ConfigRefused, Conflict, Denied, Failed, NoDaemon, NotFound, OutcomeUnknown
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
@@ -163,10 +163,10 @@ class Host:
 @pytest.fixture
 def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     made = Host(tmp_path)
-    monkeypatch.setattr(join, "time", made)
+    monkeypatch.setattr(join_steps, "time", made)
     monkeypatch.setattr("clusterd.host.waiting.time", made)
-    monkeypatch.setattr(join, "service", made)
-    monkeypatch.setattr(join, "Client", lambda *_, **__: contextlib.nullcontext(made))
+    monkeypatch.setattr(join_steps, "service", made)
+    monkeypatch.setattr(join_steps, "Client", lambda *_, **__: contextlib.nullcontext(made))
     monkeypatch.setattr(guard, "clean_up_if_killed", made.clean_up_if_killed)
     monkeypatch.setattr(certificate_renewal, "renew_certificates", lambda _: [])
     monkeypatch.setattr(interfaces, "list_addresses", lambda: [InterfaceAddress("eth0", "10.0.0.3", 24)])
@@ -262,12 +262,12 @@ def test_an_address_is_chosen_only_if_exactly_one_is_near_the_members(
     monkeypatch: pytest.MonkeyPatch, own: list[str], others: list[str], found: str | None
 ):
     monkeypatch.setattr(interfaces, "list_addresses", lambda: [InterfaceAddress("eth0", ip, 24) for ip in own])
-    assert join.find_address_near(others) == found
+    assert join_steps.find_address_near(others) == found
 
 
 def test_probes_are_answered_only_for_the_members_and_their_secret(host: Host, monkeypatch: pytest.MonkeyPatch):
     answered: list[Any] = []
-    monkeypatch.setattr(join, "answer_probes", lambda *given: contextlib.nullcontext(answered.extend(given)))
+    monkeypatch.setattr(join_steps, "answer_probes", lambda *given: contextlib.nullcontext(answered.extend(given)))
     host.replies["/join/measure"] = {"probes": []}
     attempt = host.attempt()
     attempt.measure_network(attempt.check())
@@ -278,7 +278,7 @@ def test_an_unknown_host_is_no_member_if_the_daemon_does_not_answer():
     def fail(*_: object) -> None:
         raise NoDaemon("it is restarting")
 
-    assert not join.is_member(config_of(ADMITTED), "10.9.9.9", SimpleNamespace(value=fail))  # type: ignore[arg-type]
+    assert not join_steps.is_member(config_of(ADMITTED), "10.9.9.9", SimpleNamespace(value=fail))  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("address, port", [("10.0.0.1", 8006), ("fd00::1", 443)])
@@ -380,8 +380,8 @@ def test_a_host_keeps_its_tree_if_its_guests_have_changed_since_the_checks(host:
 
 
 def test_a_host_does_not_request_its_vote_without_its_guests(host: Host, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(join, "read_belongings", lambda *_: OWN)
-    monkeypatch.setattr(join, "write_guests", lambda *_: host._step("guests"))
+    monkeypatch.setattr(join_steps, "read_belongings", lambda *_: OWN)
+    monkeypatch.setattr(join_steps, "write_guests", lambda *_: host._step("guests"))
     host.failures["guests"] = [Failed("no longer reserved")]
     with pytest.raises(Failed, match="no longer reserved"):
         host.join(own=OWN)

@@ -2,8 +2,8 @@
 
 import pytest
 
-from clusterd.admin import names
-from clusterd.admin.names import LinkAddress
+from clusterd.admin.shared import names
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.text import parse_duration
 
 

@@ -14,12 +14,12 @@ import pytest
 
 from cfs.io.opening import open_store
 from cfs.log.disk_requests import StoreImage
-from clusterd.admin import addresses, create
 from clusterd.admin.backup import new_host
 from clusterd.admin.backup.archive import Backup
-from clusterd.admin.names import LinkAddress
+from clusterd.admin.cluster import create_steps
 from clusterd.admin.processes import service
-from clusterd.admin.undo import guard
+from clusterd.admin.shared import addresses, guard, this_node
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.client import Conflict, Failed
 from clusterd.config import authkey
 from clusterd.host import disk_probe, interfaces, resolver
@@ -106,7 +106,7 @@ def host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Host:
     monkeypatch.setattr(disk_probe, "time_writes", lambda *_: [0.0])
     monkeypatch.setattr(service, "running_pid", lambda _place: 7 if host.daemon else None)
     monkeypatch.setattr(guard, "clean_up_if_killed", host.guard)
-    monkeypatch.setattr(create, "create_cluster", lambda *_: (host.start(), host.on_start()))
+    monkeypatch.setattr(create_steps, "create_cluster", lambda *_: (host.start(), host.on_start()))
     return host
 
 
@@ -259,7 +259,7 @@ def test_a_configuration_that_cannot_be_parsed_is_refused() -> None:
 
 
 def test_a_host_in_a_cluster_of_corosync_is_not_changed(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(create, "check_no_corosync_cluster", raising(Conflict("corosync is running")))
+    monkeypatch.setattr(this_node, "check_no_corosync_cluster", raising(Conflict("corosync is running")))
     before = host.state()
     with pytest.raises(Conflict):
         host.restore()

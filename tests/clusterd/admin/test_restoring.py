@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from cfs.log.dropped_tail import DiscardedEntry
-from clusterd.admin.files.restoring import Restoration, exclusion_reason
+from clusterd.admin.files.restore import Restoration, exclusion_reason
 from clusterd.client import Client, NoQuorum
 from clusterd.jobs.comparing import compare, current_entries
 from tests.clusterd.conftest import ServedNode

@@ -7,10 +7,10 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.admin import create, join
+from clusterd.admin.cluster import join_steps
 from clusterd.admin.processes import service
 from clusterd.admin.processes.service import Started
-from clusterd.admin.undo import guard
+from clusterd.admin.shared import guard, this_node
 from clusterd.client import OutcomeUnknown
 from clusterd.config.schema import ClusterConfig
 from clusterd.state.file_swap import FileSwap
@@ -22,14 +22,14 @@ def test_the_guardian_does_not_stop_a_complete_node(tmp_path: Path, monkeypatch:
     """The daemon of a complete node is not stopped, even briefly, because a two-node cluster would lose quorum."""
     touched: list[Any] = []
     present: ClusterConfig = config_of(three())
-    monkeypatch.setattr(create, "read_own_config", lambda place: present)
+    monkeypatch.setattr(this_node, "read_own_config", lambda place: present)
     monkeypatch.setattr(service, "stop", touched.append)
     monkeypatch.setattr(service, "start", touched.append)
     place, nothing = (
         NodePaths(tmp_path / "corosync.conf", tmp_path / "state", str(tmp_path / "socket")),
         cast(Any, None),
     )
-    joining = join.JoinAttempt(place, FileSwap(place), nothing, nothing, print)
+    joining = join_steps.JoinAttempt(place, FileSwap(place), nothing, nothing, print)
     assert joining._roll_back(was_running=True, stopped=True) is True
     assert touched == []
 
@@ -41,8 +41,8 @@ def steps(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(guard, "clean_up_if_killed", lambda _: lambda: None)
     monkeypatch.setattr(service, "responding_pid", lambda _: None)
     monkeypatch.setattr(service, "start", lambda _: Started(systemd=False, pid=7))
-    monkeypatch.setattr(join.JoinAttempt, "_roll_back", lambda *_: True)
-    monkeypatch.setattr(join.JoinAttempt, "_complete", lambda _: done.append("complete"))
+    monkeypatch.setattr(join_steps.JoinAttempt, "_roll_back", lambda *_: True)
+    monkeypatch.setattr(join_steps.JoinAttempt, "_complete", lambda _: done.append("complete"))
     return done
 
 
@@ -50,9 +50,9 @@ def run_join(monkeypatch: pytest.MonkeyPatch, steps: list[str], error: BaseExcep
     def fail(*_: object) -> None:
         raise error
 
-    monkeypatch.setattr(join.JoinAttempt, "_join", fail)
+    monkeypatch.setattr(join_steps.JoinAttempt, "_join", fail)
     nothing = cast(Any, None)
-    return join.JoinAttempt(nothing, nothing, nothing, nothing, steps.append).run(nothing)
+    return join_steps.JoinAttempt(nothing, nothing, nothing, nothing, steps.append).run(nothing)
 
 
 STAYS = "the cluster has already given this host its vote, so it stays a member"

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from clusterd.admin import ssh_host
+from clusterd.admin.access import ssh_host
 from clusterd.client import Failed
 from clusterd.host import ssh_copies
 from clusterd.paths import AUTHORIZED_KEYS, KNOWN_HOSTS

@@ -8,8 +8,8 @@ from typing import Any, cast
 
 import pytest
 
-from clusterd.admin import join
-from clusterd.admin.addresses import published_addresses
+from clusterd.admin.cluster import join_steps
+from clusterd.admin.shared.addresses import published_addresses
 from clusterd.host import interfaces, resolver
 from tests.clusterd.config.samples import config_of, three
 
@@ -39,4 +39,4 @@ def test_a_member_is_found_by_any_of_its_names_and_addresses(address: str, known
     monkeypatch.setattr("socket.getaddrinfo", lambda *_, **how: [])
     other = json.dumps([["eth1", "fd00::2", 64]]).encode()
     client = SimpleNamespace(value=lambda key, node: {"data": other if node == "n2" else b"[]"})
-    assert join.is_member(config_of(three()), address, cast(Any, client)) is known
+    assert join_steps.is_member(config_of(three()), address, cast(Any, client)) is known

@@ -7,7 +7,7 @@ import socket
 import time
 from typing import Any
 
-from clusterd.admin import compat_problems
+from clusterd.admin.processes import compat_problems
 from clusterd.control.responses.programs import Programs
 from tests.clusterd.cli.conftest import Ctl, shaped
 from tests.clusterd.conftest import ServedNode

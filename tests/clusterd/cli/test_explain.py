@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin.quorum_report import QuorumReport
+from clusterd.admin.cluster.explain_quorum import QuorumReport
 from clusterd.cli.explain import quorum_text
 from clusterd.cli.render import to_text
 from quorum.options import QuorumOptions

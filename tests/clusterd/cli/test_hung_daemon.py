@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import create, join, leave
+from clusterd.admin.cluster import join_steps, leave
 from clusterd.admin.processes import service
+from clusterd.admin.shared import this_node
 from clusterd.cli.cluster import restore
 from clusterd.client import Client, NoDaemon, protocol
 from clusterd.state import node_paths
@@ -32,7 +33,7 @@ def test_the_next_step_is_to_stop_it(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, 
     monkeypatch.setattr(node_paths, "node_paths", lambda *_: place)
     monkeypatch.setattr("clusterd.state.unfinished_join.restore_at_start", lambda *_: None)
     monkeypatch.setattr(restore, "_read", lambda *_: (SimpleNamespace(time=0), False))
-    monkeypatch.setattr(create, "cluster_config", lambda _: member)
+    monkeypatch.setattr(this_node, "cluster_config", lambda _: member)
     monkeypatch.setattr(leave, "find_membership", lambda _: member)
     monkeypatch.setattr(leave.LeaveProgress, "load", lambda *_: None)
     monkeypatch.setattr(service, "start", lambda _: pytest.fail("it was started"))
@@ -44,6 +45,6 @@ def test_a_join_does_not_replace_its_files(monkeypatch: pytest.MonkeyPatch) -> N
     """It would continue with the files of the new cluster in place of its own."""
     place: Any = SimpleNamespace(socket="socket")
     monkeypatch.setattr(Client, "__init__", hang)
-    monkeypatch.setattr(join.guard, "clean_up_if_killed", lambda _: pytest.fail("the join has begun"))
+    monkeypatch.setattr(join_steps.guard, "clean_up_if_killed", lambda _: pytest.fail("the join has begun"))
     with pytest.raises(NoDaemon):
-        join.JoinAttempt(place, place, place, place, print).run(place)
+        join_steps.JoinAttempt(place, place, place, place, print).run(place)

@@ -9,9 +9,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from clusterd.admin import restart
+from clusterd.admin.node import restart
+from clusterd.admin.node.restart import find_missing
 from clusterd.admin.processes import service
-from clusterd.admin.restart import find_missing
 from clusterd.cli.cluster import host
 from clusterd.client import Client, Failed, LimitExceeded, NotFound, Timeout, UsageError
 from clusterd.control.responses.status import Status

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import leave
-from clusterd.admin.report import Recorder
+from clusterd.admin.cluster import leave
+from clusterd.admin.shared.report import Recorder
 from clusterd.client import Client, Conflict
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.paths import closing_paths, node_folder

@@ -8,8 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from clusterd.admin import stopped_node
-from clusterd.admin.processes import service
+from clusterd.admin.processes import service, stopped_node
 from clusterd.cli.cluster import host
 from clusterd.cli.terminal import Terminal
 from clusterd.state.node_paths import NodePaths

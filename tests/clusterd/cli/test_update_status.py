@@ -1,4 +1,4 @@
-"""Tests of `clusterctl update status` (clusterd/admin/update_report.py)."""
+"""Tests of `clusterctl update status` (clusterd/admin/cluster/update_status.py)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from clusterd.admin.update_report import UpdateReport
+from clusterd.admin.cluster.update_status import UpdateReport
 from clusterd.cli.render import to_text
 from clusterd.cli.status import update
 from clusterd.health.running_version import RunningVersion

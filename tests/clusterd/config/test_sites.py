@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from pydantic import ValidationError
 
-from clusterd.admin.names import LinkAddress
-from clusterd.admin.new_config import NewCluster, create_config
+from clusterd.admin.cluster.create_config import NewCluster, create_config
+from clusterd.admin.shared.names import LinkAddress
 from clusterd.config import amend
 from clusterd.config.reload import compare_configs
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config

@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from clusterd.admin.quorum_report import QuorumReport
+from clusterd.admin.cluster.explain_quorum import QuorumReport
 from clusterd.cli.explain import quorum_text
 from clusterd.cli.render import to_text
 from clusterd.control.responses.status import Status

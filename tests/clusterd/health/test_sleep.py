@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any
 
 from cfs.tree.operations import Kind, Operation
-from clusterd.admin.quorum_report import QuorumReport
-from clusterd.admin.restart import missing_nodes
+from clusterd.admin.cluster.explain_quorum import QuorumReport
+from clusterd.admin.node.restart import missing_nodes
 from clusterd.config import amend, sleep_plan
 from clusterd.health.quorum_hint import regain_quorum
 from clusterd.paths import NODES_FOLDER, node_folder, sleep_path

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import compat_problems
+from clusterd.admin.processes import compat_problems
 from clusterd.compat.listener import __main__ as listener
 from clusterd.control.compat_services import SERVICES
 from clusterd.host import socket_names

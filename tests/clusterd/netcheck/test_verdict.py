@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from clusterd.admin.network_check import describe_network
-from clusterd.admin.new_node import _report_network
+from clusterd.admin.cluster.join import _report_network
+from clusterd.admin.link.check import describe_network
 from clusterd.client import Failed
 from clusterd.host.interfaces import InterfaceAddress
 from clusterd.netcheck.findings import judge_network, list_hosts

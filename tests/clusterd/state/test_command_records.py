@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from clusterd.admin.cluster.leave import LeaveProgress
 from clusterd.admin.importing import progress
-from clusterd.admin.leave import LeaveProgress
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.config.samples import config_of, three
 from tests.harness.damage import DAMAGES

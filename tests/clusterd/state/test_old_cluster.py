@@ -11,7 +11,7 @@ from cfs.io.discarded import FOLDER, list_discarded
 from cfs.log.disk_requests import AppendLog, ReplaceStore
 from cfs.log.records import START, Lineage
 from cfs.tree.entries import StateImage
-from clusterd.admin.belongings import Belongings, read_belongings
+from clusterd.admin.cluster.join_belongings import Belongings, read_belongings
 from clusterd.config.schema import ClusterConfig
 from clusterd.state import last_config, old_cluster
 from clusterd.state.node_paths import NodePaths

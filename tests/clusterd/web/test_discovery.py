@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import discovery
+from clusterd.admin.cluster import discovery
 from clusterd.web.discovery import DiscoveryServer
 
 

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from clusterd.admin.https_client import HttpsClient, trust_fingerprint
+from clusterd.admin.shared.https_client import HttpsClient, trust_fingerprint
 from clusterd.auth import certificates
 from clusterd.web import entrance, limits
 from clusterd.web.tls import Identity, report_unraisable

@@ -10,7 +10,7 @@ from typing import Any, cast
 import pytest
 from starlette.testclient import TestClient
 
-from clusterd.admin.join_info import JoinInfo
+from clusterd.admin.cluster.join_info import JoinInfo
 from clusterd.client import AsyncClient
 from clusterd.web.app import make_app
 from clusterd.web.changes import Changes

@@ -17,14 +17,14 @@ from pathlib import Path
 from typing import Any
 
 STEPS = (
-    ("clusterd.admin.https_client", "HttpsClient", "post"),
+    ("clusterd.admin.shared.https_client", "HttpsClient", "post"),
     ("clusterd.state.file_swap", "FileSwap", "move_old_files"),
     ("clusterd.state.file_swap", "FileSwap", "mark_vote_requested"),
     ("clusterd.state.file_swap", "FileSwap", "keep_new_files"),
     ("clusterd.state.node_paths", "NodePaths", "write"),
     ("clusterd.admin.processes.service", None, "stop"),
     ("clusterd.admin.processes.service", None, "start"),
-    ("clusterd.admin.belongings", None, "write_guests"),
+    ("clusterd.admin.cluster.join_belongings", None, "write_guests"),
     ("clusterd.jobs.config_edit", None, "change_config"),
     ("clusterd.jobs.renewal", None, "make_node_directories"),
     ("clusterd.admin.backup.new_host", None, "write_store"),
@@ -33,8 +33,8 @@ STEPS = (
     ("clusterd.admin.importing.programs", None, "start"),
     ("clusterd.admin.importing.old_config", None, "write"),
     ("clusterd.admin.importing.pmxcfs_database", None, "write_entries"),
-    ("clusterd.admin.leave", None, "_stand_alone"),
-    ("clusterd.admin.leave", None, "_forget_secrets"),
+    ("clusterd.admin.cluster.leave", None, "_stand_alone"),
+    ("clusterd.admin.cluster.leave", None, "_forget_secrets"),
     ("clusterd.jobs.certificate_renewal", None, "renew_certificates"),
 )
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import sleep
-from clusterd.admin.node_lookup import find_node
+from clusterd.admin.node import sleep
+from clusterd.admin.shared.node_lookup import find_node
 from clusterd.host import wake_on_lan
 from clusterd.jobs import config_edit
 from clusterd.lab import layout, process

@@ -15,7 +15,6 @@ import pytest
 
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import FILE, StateImage
-from clusterd.admin import create
 from clusterd.admin.backup import new_host
 from clusterd.admin.importing import (
     channel,
@@ -34,7 +33,8 @@ from clusterd.admin.importing.host_steps import HostChangeover
 from clusterd.admin.importing.key_agreement import KeyAgreement
 from clusterd.admin.importing.lockstep import Report, Stack, Stage
 from clusterd.admin.processes import replaced_units, service
-from clusterd.admin.stopped_node import StoppedNode
+from clusterd.admin.processes.stopped_node import StoppedNode
+from clusterd.admin.shared import this_node
 from clusterd.cli.main import main
 from clusterd.client import ClientError, Conflict, Failed, OutcomeUnknown, Timeout
 from clusterd.host import resolver
@@ -312,10 +312,10 @@ def test_the_way_back_needs_no_readable_tree(host: OldHost, monkeypatch: pytest.
 def stopped_node(host: OldHost, monkeypatch: pytest.MonkeyPatch) -> StoppedNode:
     """Return an imported node whose daemon has run."""
     pretend_import(host)
-    config = create.cluster_config(host.paths)
+    config = this_node.cluster_config(host.paths)
     assert config is not None
     (host.paths.state / last_config.NAME).write_bytes(append_checksum(last_config.encode(config)))
-    monkeypatch.setattr("clusterd.admin.stopped_node.node_paths", lambda *arguments: host.paths)
+    monkeypatch.setattr("clusterd.admin.processes.stopped_node.node_paths", lambda *arguments: host.paths)
     return StoppedNode()
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import create
 from clusterd.admin.importing import old_config
 from clusterd.admin.importing.lockstep import RUN, Lockstep
 from clusterd.admin.importing.to_clusterd import ToClusterd
+from clusterd.admin.shared import this_node
 from clusterd.compat.listener import config_copy
 from clusterd.config import amend
 from clusterd.config.schema import NodeSelector, load_config
@@ -38,5 +38,5 @@ def test_nodes_agree_on_the_configuration_whether_they_have_stopped_clusterd_or_
     old_config.write(old_config.convert_back(text, OLD))
     stopped = report()
     config_copy.update(old_config.CONFIG, text)
-    monkeypatch.setattr(create, "cluster_config", lambda _: config)
+    monkeypatch.setattr(this_node, "cluster_config", lambda _: config)
     assert report() == stopped

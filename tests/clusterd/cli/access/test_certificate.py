@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives import serialization
 
-from clusterd.admin import own_certificate
-from clusterd.admin.files.restoring import exclusion_reason
+from clusterd.admin.access import certificate
+from clusterd.admin.files.restore import exclusion_reason
 from clusterd.auth.certificates import CertificatePair
 from clusterd.auth.web_users import TOKEN_USES
 from clusterd.client import Client
@@ -95,7 +95,7 @@ def test_an_unusable_pair_is_refused(ctl: Ctl, node: ServedNode, tmp_path: Path,
     ],
 )
 def test_names_and_dates_cause_warnings(pair: CertificatePair, warning: str):
-    (found,) = own_certificate.find_warnings(pair, "hp1", NOW)
+    (found,) = certificate.find_warnings(pair, "hp1", NOW)
     assert warning in found
 
 
@@ -135,8 +135,8 @@ def test_a_short_lived_certificate_is_not_always_due():
 def test_a_host_that_leaves_keeps_only_its_own_key(node: ServedNode):
     with Client(node.path) as client:
         for name in ("n1", "n2"):
-            own_certificate.install(client, name, OWN)
-        own_certificate.remove_others(client, "n1")
+            certificate.install(client, name, OWN)
+        certificate.remove_others(client, "n1")
         assert client.ls("nodes/n2")["entries"] == [] and stored(node) == [OWN.certificate, OWN.key]
 
 
@@ -147,7 +147,7 @@ def test_delnode_and_its_dialog_name_the_clients_that_need_the_new_authority(ctl
         ctl("api-token", "create", name)
     now = int(NOW.timestamp())
     with Client(node.path) as client:
-        own_certificate.install(client, "n2", OWN)
+        certificate.install(client, "n2", OWN)
         client.set_value(TOKEN_USES, json.dumps({"grafana": now, "idle": now - 40 * 86400, "removed": now}).encode())
     run = ctl("delnode", "n3", "--dry-run")
     for text in (run.out, Browser(node.path).get("/change/remove-node?NODE=n3").text):

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from clusterd.admin.backup import archive, encryption, new_backup, saving
+from clusterd.admin.backup import archive, backup, encryption, saving
 from clusterd.client import Client
 from clusterd.jobs.certificate_renewal import renew_certificates
 from tests.clusterd.admin.test_backup import PRIVATE, PUBLIC
@@ -19,7 +19,7 @@ from tests.clusterd.conftest import ServedNode
 @pytest.fixture
 def present(ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Ctl:
     """A tree with files, and a private key in tmp_path."""
-    monkeypatch.setattr(new_backup, "KEYS", str(tmp_path / "backup-keys"))
+    monkeypatch.setattr(backup, "KEYS", str(tmp_path / "backup-keys"))
     (tmp_path / "key").write_text(PRIVATE)
     ctl("fs", "mkdir", "-p", "priv/lock/old")
     for path, data in (("a", b"1"), ("b", b"1"), ("priv/join-password", b"old")):
@@ -49,7 +49,7 @@ def test_the_directory_keeps_the_last_backups(present: Ctl, tmp_path: Path, monk
     folder.mkdir()
     (folder / "other-20200101T000000Z.age").touch()
     for second in range(4):
-        monkeypatch.setattr(new_backup.time, "time", lambda second=second: 1e9 + second)
+        monkeypatch.setattr(backup.time, "time", lambda second=second: 1e9 + second)
         assert present("backup", str(folder), "--keep", "2").status == 0
     names = sorted(path.name for path in folder.iterdir())
     assert names == ["lab-20010909T014642Z.age", "lab-20010909T014643Z.age", "other-20200101T000000Z.age"]

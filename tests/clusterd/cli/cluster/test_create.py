@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import addresses
+from clusterd.admin.shared import addresses
 from clusterd.host.interfaces import InterfaceAddress
 from tests.clusterd.cli.conftest import Ctl
 
@@ -19,7 +19,7 @@ def test_the_address_is_asked_for_if_the_name_is_a_loopback_address(
     here = [InterfaceAddress("eth0", "192.0.2.1", 24), InterfaceAddress("eth1", "198.51.100.1", 24)]
     monkeypatch.setattr(addresses, "list_addresses", lambda: here)
     monkeypatch.setattr(addresses, "resolve_address", lambda *_: "127.0.1.1")
-    monkeypatch.setattr("clusterd.admin.discovery.warn_of_same_name", lambda *_: None)
+    monkeypatch.setattr("clusterd.admin.cluster.discovery.warn_of_same_name", lambda *_: None)
     monkeypatch.setattr("clusterd.cli.steps.is_interactive", lambda: interactive)
     files = "--config", str(tmp_path / "corosync.conf"), "--state", str(tmp_path), "--socket", str(tmp_path / "socket")
     run = ctl("create", "prod", "--dry-run", *files, stdin=typed)

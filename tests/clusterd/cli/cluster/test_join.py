@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin.join import JoinAttempt
+from clusterd.admin.cluster.join_steps import JoinAttempt
 from clusterd.auth import certificates, tokens
 from clusterd.cli import steps
 from clusterd.client import Denied, Failed
@@ -65,7 +65,7 @@ def add(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     def send(_: object) -> None:
         raise Failed("sent")
 
-    monkeypatch.setattr("clusterd.admin.https_client.find_port", lambda _, port: port)
+    monkeypatch.setattr("clusterd.admin.shared.https_client.find_port", lambda _, port: port)
     monkeypatch.setattr(JoinAttempt, "contact_member", lambda self: send(sent.append(self._request.secret)))
     sent: list[str] = []
 
@@ -94,7 +94,7 @@ def test_the_code_follows_the_password_on_standard_input(add, monkeypatch: pytes
         raise from_wire(describe(CodeRequired("no code"), 1))
 
     monkeypatch.setattr(JoinAttempt, "contact_member", lambda _: "prod")
-    monkeypatch.setattr("clusterd.admin.https_client.HttpsClient.post", post)
+    monkeypatch.setattr("clusterd.admin.shared.https_client.HttpsClient.post", post)
     assert "--code-file" in add("--password-file", "-", *TRUSTED, stdin=b"secret\n").err
     add("--password-file", "-", "--code-file", "-", *TRUSTED, stdin=b"secret\n081 804\n")
     assert "code" not in bodies[0], "an older member refuses the field"
@@ -113,7 +113,7 @@ def test_token_is_prompted_for(add, monkeypatch: pytest.MonkeyPatch):
     """The prompt accepts a token or a password. Without a terminal, the hint names the option to use."""
     assert "run `clusterctl join 127.0.0.1 --token-file FILE`" in add().err
     monkeypatch.setattr(steps, "is_interactive", lambda: True)
-    monkeypatch.setattr("clusterd.admin.https_client.check_reachable", lambda *_: None)
+    monkeypatch.setattr("clusterd.admin.shared.https_client.check_reachable", lambda *_: None)
     typed = iter([f" {TOKEN} ", "CORRECTHORSEBATTERYSTAPLES", TOKEN.partition(".")[0]])
     monkeypatch.setattr("getpass.getpass", lambda _: next(typed))
     assert add().sent == [TOKEN]

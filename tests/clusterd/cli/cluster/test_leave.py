@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import leave
+from clusterd.admin.cluster import leave
 from clusterd.auth import totp
 from clusterd.client import Client, Failed, NotFound
 from clusterd.config.schema import NodeSelector, load_config

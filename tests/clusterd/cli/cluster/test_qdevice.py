@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from cfs.limits import DEVICE_LEVEL
-from clusterd.admin import quorum_device
-from clusterd.admin.undo import guard
+from clusterd.admin.arbiter import setup_steps
+from clusterd.admin.shared import guard
 from clusterd.auth import certificates
 from clusterd.client import Client, Denied, Failed
 from clusterd.config import device_section
@@ -40,8 +40,8 @@ def credentials(authority: certificates.CertificatePair | None = None) -> Device
 @pytest.fixture
 def arbiter(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> ServedNode:
     """Yield a node whose cluster supports arbiters. An arbiter signs every request and votes once it is configured."""
-    monkeypatch.setattr(quorum_device, "_level", lambda client, name: DEVICE_LEVEL)
-    monkeypatch.setattr(quorum_device, "VOTE_TIMEOUT", 0.0)
+    monkeypatch.setattr(setup_steps, "_level", lambda client, name: DEVICE_LEVEL)
+    monkeypatch.setattr(setup_steps, "VOTE_TIMEOUT", 0.0)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: credentials())
     monkeypatch.setattr(arbiter_enrollment, "is_enrolled", lambda *_: False)
     monkeypatch.setattr(arbiter_enrollment, "check_token", lambda *_: True)
@@ -89,7 +89,7 @@ def test_a_failed_step_restores_the_configuration(
     ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The key stays, so that the next attempt needs no other token."""
-    monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
+    monkeypatch.setattr(setup_steps, "_without_vote", lambda _: ["n2"])
     run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 1 and "the arbiter still does not vote for n2" in run.err
     assert equal_except_version(arbiter.backend.config.encode(), CONFIG.encode())
@@ -107,7 +107,7 @@ def test_removed_holders_explain_a_missing_vote(ctl: Ctl, arbiter: ServedNode, m
         return {**status, "store": {**status["store"], "kind": "narrow"}}
 
     monkeypatch.setattr(Client, "status", narrow)
-    monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
+    monkeypatch.setattr(setup_steps, "_without_vote", lambda _: ["n2"])
     run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 1 and "removed nodes still count" in run.err and "clusterctl recover" in run.err
 
@@ -117,14 +117,14 @@ def test_a_simultaneous_setup_is_not_undone(
     ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch, host: str
 ) -> None:
     """Of two commands on different nodes, the later one fails, and the arbiter of the other one stays."""
-    write = quorum_device.write_credentials
+    write = setup_steps.write_credentials
 
     def write_after_another_command(*arguments: Any) -> None:
-        monkeypatch.setattr(quorum_device, "write_credentials", write)
+        monkeypatch.setattr(setup_steps, "write_credentials", write)
         assert ctl("qdevice", "setup", host, "--token-file", "-", stdin=TOKEN.encode()).status == 0
         write(*arguments)
 
-    monkeypatch.setattr(quorum_device, "write_credentials", write_after_another_command)
+    monkeypatch.setattr(setup_steps, "write_credentials", write_after_another_command)
     assert (
         "another command has just changed"
         in ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).err
@@ -138,7 +138,7 @@ def test_a_failed_rollback_is_reported(ctl: Ctl, arbiter: ServedNode, monkeypatc
     def refuse(*_: object, **__: object) -> None:
         raise BadArgument("the cluster has changed")
 
-    monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
+    monkeypatch.setattr(setup_steps, "_without_vote", lambda _: ["n2"])
     monkeypatch.setattr(device_section, "restore_device", refuse)
     run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 1 and "the previous settings are not restored: the cluster has changed" in run.out
@@ -154,7 +154,7 @@ def test_a_failed_change_keeps_a_valid_key(
     given = iter(made)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: next(given))
     assert ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0
-    monkeypatch.setattr(quorum_device, "_without_vote", lambda _: ["n2"])
+    monkeypatch.setattr(setup_steps, "_without_vote", lambda _: ["n2"])
     assert (
         ctl("qdevice", "setup", "10.0.0.9" if is_same else "10.0.0.8", "--token-file", "-", stdin=TOKEN.encode()).status
         == 1
@@ -190,7 +190,7 @@ def test_a_provisional_key_is_confirmed_last_or_leaves_no_trace(
     monkeypatch.setattr(guard, "clean_up_if_killed", lambda clean_up: guardians.append(clean_up) or guardians.clear)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: replace(credentials(), provisional=True))
     monkeypatch.setattr(arbiter_enrollment, "confirm", confirm)
-    monkeypatch.setattr(quorum_device, "_without_vote", without_vote)
+    monkeypatch.setattr(setup_steps, "_without_vote", without_vote)
     assert (ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status == 0) == (
         failure is None
     )
@@ -235,7 +235,7 @@ def test_a_repetition_confirms_the_key_that_a_power_failure_has_left(
 def test_an_interruption_after_the_last_step_is_no_failure(
     ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(quorum_device, "renew_key", lambda _: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(setup_steps, "renew_key", lambda _: signal.raise_signal(signal.SIGINT))
     run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 0 and "Done." in run.out
 
@@ -305,7 +305,7 @@ def test_a_second_interruption_does_not_stop_the_rollback(
         signal.raise_signal(signal.SIGINT)
         return restore(*arguments, **more)
 
-    monkeypatch.setattr(quorum_device, "_without_vote", lambda _: signal.raise_signal(signal.SIGINT))
+    monkeypatch.setattr(setup_steps, "_without_vote", lambda _: signal.raise_signal(signal.SIGINT))
     monkeypatch.setattr(device_section, "restore_device", interrupted)
     run = ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode())
     assert run.status == 130 and "restoring the previous settings" in run.out
@@ -325,9 +325,9 @@ def test_problems_are_found_first(ctl: Ctl, arbiter: ServedNode, monkeypatch: py
     arbiter.backend.members = [1, 2]
     assert "all nodes must be online, but n3 is offline" in ctl(*words, stdin=TOKEN.encode()).err
     arbiter.backend.members = [1, 2, 3]
-    monkeypatch.setattr(quorum_device, "_level", lambda client, name: 2 if name == "n2" else DEVICE_LEVEL)
+    monkeypatch.setattr(setup_steps, "_level", lambda client, name: 2 if name == "n2" else DEVICE_LEVEL)
     assert "n2 is running a version without support for arbiters" in ctl(*words, stdin=TOKEN.encode()).err
-    monkeypatch.setattr(quorum_device, "_level", lambda client, name: DEVICE_LEVEL)
+    monkeypatch.setattr(setup_steps, "_level", lambda client, name: DEVICE_LEVEL)
     monkeypatch.setattr(arbiter.backend, "configure", refuse)
     assert "quorum.device is not compatible with auto_tie_breaker" in ctl(*words, stdin=TOKEN.encode()).err
 
@@ -376,7 +376,7 @@ def test_a_key_that_is_replaced_meanwhile_is_used(
         return True
 
     monkeypatch.setattr(arbiter_enrollment, "is_enrolled", is_enrolled)
-    monkeypatch.setattr(quorum_device, "node_keys", lambda _: old.nodes)
+    monkeypatch.setattr(setup_steps, "node_keys", lambda _: old.nodes)
     with Client(arbiter.path) as client:
         client.mkdir(PATH.rpartition("/")[0], parents=True)
         client.put(PATH, old.encode())
@@ -440,7 +440,7 @@ def test_a_removed_nodes_key_is_replaced(ctl: Ctl, arbiter: ServedNode, monkeypa
 def test_setup_ends_with_the_settled_prediction(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     """The arbiter stores nothing before the last step, so its first record comes a moment after it."""
     status, obstacles = arbiter.backend.status, []
-    confirm = quorum_device.change_device_votes
+    confirm = setup_steps.change_device_votes
 
     def predicting() -> Any:
         obstacle = obstacles.pop() if obstacles else "votes"
@@ -451,6 +451,6 @@ def test_setup_ends_with_the_settled_prediction(ctl: Ctl, arbiter: ServedNode, m
         obstacles[:] = ["no_record"] * 2
 
     arbiter.backend.status = predicting
-    monkeypatch.setattr(quorum_device, "change_device_votes", last_step)
-    monkeypatch.setattr(quorum_device, "renew_key", lambda _: None)
+    monkeypatch.setattr(setup_steps, "change_device_votes", last_step)
+    monkeypatch.setattr(setup_steps, "renew_key", lambda _: None)
     assert (ctl("qdevice", "setup", "10.0.0.9", "--token-file", "-", stdin=TOKEN.encode()).status, obstacles) == (0, [])

@@ -13,10 +13,10 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ed25519, rsa
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from clusterd.admin import discovery, storages
 from clusterd.admin.backup import archive, encryption, new_host, restored_tree, signing
 from clusterd.admin.backup.archive import Backup
-from clusterd.admin.processes import service
+from clusterd.admin.cluster import discovery
+from clusterd.admin.processes import service, storages
 from clusterd.auth import certificates
 from clusterd.auth.web_users import ApiToken
 from clusterd.client import Client, Failed

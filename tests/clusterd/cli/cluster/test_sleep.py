@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.admin import node_guests, sleep
+from clusterd.admin.node import node_guests, sleep, wake
 from clusterd.cli.main import main
 from clusterd.client import Client, Failed
 from clusterd.config.amend import Edit
@@ -21,7 +21,7 @@ from clusterd.paths import PROTECTED_GUESTS, sleep_path
 from tests.clusterd.fake import CONFIG
 
 Captured = pytest.CaptureFixture[str]
-CHECK, HAS_WOKEN = sleep._check, sleep._has_woken
+CHECK, HAS_WOKEN = sleep._check, wake._has_woken
 STAYS = {"id": 100, "node": "n2", "action": "stays", "running": True}
 
 
@@ -29,7 +29,7 @@ STAYS = {"id": 100, "node": "n2", "action": "stays", "running": True}
 def client(serve: Any, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
     monkeypatch.setattr("clusterd.host.extensions.load_all", lambda _: {})
     monkeypatch.setattr(sleep, "_check", lambda *_: SimpleNamespace(boot="b1", cards=()))
-    monkeypatch.setattr(sleep, "_has_woken", lambda *_: True)
+    monkeypatch.setattr(wake, "_has_woken", lambda *_: True)
     monkeypatch.setattr(sleep, "_POWER_OFF", 0.0)
     monkeypatch.setattr(sleep.config_edit, "change_device_votes", lambda *_: None)
     with Client(serve().path) as connected:
@@ -103,7 +103,7 @@ def test_it_waits_for_another_node_to_fall_asleep_and_asks_then(
     looks = iter([lambda: True, lambda: changes.update(n3={"online": False})])
     change_nodes(monkeypatch, changes)
     monkeypatch.setattr(sleep, "_POWER_OFF", 10.0)
-    monkeypatch.setattr(sleep, "_others_under_way", lambda *_: next(looks)())
+    monkeypatch.setattr(sleep, "others_under_way", lambda *_: next(looks)())
     assert run(client, "sleep", "n2") == 2
     assert "Only n1 will have a current copy" in capsys.readouterr().err
 
@@ -116,7 +116,7 @@ def test_a_node_that_stays_on_is_not_reported_as_asleep(client: Client, monkeypa
 
 
 def test_no_guest_returns_before_the_vote(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sleep, "_has_woken", lambda *_: False)
+    monkeypatch.setattr(wake, "_has_woken", lambda *_: False)
     assert run(client, "wake", "n2", "--timeout", "0.01") == 5
 
 
@@ -129,9 +129,9 @@ class InterruptedSleep:
         self.text = self.asleep
         monkeypatch.setattr(Client, "config_text", lambda _: self.read())
         monkeypatch.setattr(sleep.config_edit, "change_config", lambda _, edit: self.change(edit))
-        monkeypatch.setattr(sleep.WakeFacts, "decode", lambda _: SimpleNamespace(boot="b1"))
-        monkeypatch.setattr(sleep, "_has_woken", HAS_WOKEN)
-        monkeypatch.setattr(sleep, "_INTERVAL", 0.001)
+        monkeypatch.setattr(wake.WakeFacts, "decode", lambda _: SimpleNamespace(boot="b1"))
+        monkeypatch.setattr(wake, "_has_woken", HAS_WOKEN)
+        monkeypatch.setattr(wake, "INTERVAL", 0.001)
 
     def read(self) -> dict[str, Any]:
         self.looks -= 1
@@ -164,6 +164,6 @@ def test_an_option_that_was_switched_off_prevents_sleep_until_all_have_restarted
     status = client.status() | {"problems": restart_problems(pending, lambda node: f"n{node}")}
     monkeypatch.setattr(Client, "status", lambda _: status)
     monkeypatch.setattr(sleep, "_check", CHECK)
-    monkeypatch.setattr(sleep, "_SETTLING", 0.0)
+    monkeypatch.setattr(wake, "SETTLING", 0.0)
     assert run(client, "sleep", "n2", "--dry-run") == 6
     assert "n3 must restart" in capsys.readouterr().err

@@ -90,7 +90,7 @@ def test_refused_renaming_leaves_no_record(ctl: Ctl, node: ServedNode, monkeypat
 @pytest.mark.parametrize("step", ["apply_change", "_move_files"])
 def test_ctrl_c_says_how_to_complete_renaming(ctl: Ctl, monkeypatch: pytest.MonkeyPatch, step: str) -> None:
     """The node may have its new name while its guests are still in the old directory."""
-    monkeypatch.setattr(f"clusterd.admin.rename.{step}", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(f"clusterd.admin.node.rename.{step}", Mock(side_effect=KeyboardInterrupt))
     run = ctl("node", "rename", "2", "db2")
     assert run.status == 130 and "run `clusterctl node rename n2 db2` again" in run.err
 
@@ -102,5 +102,5 @@ def test_a_new_cluster_name_keeps_the_warnings_of_the_nodes(
         return {"config_version": 2, "changed": ["totem.cluster_name"], "needs_restart": [], "warnings": ["unwise"]}
 
     monkeypatch.setattr(node.backend, "configure", warn)
-    monkeypatch.setattr("clusterd.admin.discovery.warn_of_same_name", lambda *_: "taken")
+    monkeypatch.setattr("clusterd.admin.cluster.discovery.warn_of_same_name", lambda *_: "taken")
     assert ctl("rename", "--cluster", "other", "--json").json["warnings"] == ["taken", "unwise"]

@@ -11,7 +11,7 @@ from cfs.io.database import Database
 from cfs.io.logfile import write_segment
 from cfs.log.records import START, Lineage, LogPosition
 from cfs.tree.operations import Kind
-from clusterd.admin.files.restoring import exclusion_reason
+from clusterd.admin.files.restore import exclusion_reason
 from tests.cfs.building import mkdir, op, put, records, rm, tree
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode

@@ -329,11 +329,11 @@ def test_online_node_is_not_removed(pvecm: Pvecm):
 
 def test_delnode_lists_remaining_guests(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """Notes about the guests and references left behind go to stderr, because scripts parse stdout."""
-    from clusterd.admin import removal
+    from clusterd.admin.node import remove
 
     node.backend.members = [1, 2]
-    left = removal.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
-    monkeypatch.setattr(removal, "find_leftovers", lambda *_: left)
+    left = remove.Leftovers((101, 102), {"replication.cfg": ("101-0",)}, ())
+    monkeypatch.setattr(remove, "find_leftovers", lambda *_: left)
     status, out, err = pvecm("delnode", "n3")
     assert (status, out) == (0, "Killing node 3\n")
     assert err.startswith(
@@ -373,7 +373,7 @@ def test_qdevice_has_the_checks_of_proxmox(pvecm: Pvecm, node: ServedNode, monke
     ran: list[object] = []
     setup = "clusterd.cli.cluster.arbiter.set_up_here"
     monkeypatch.setattr(setup, lambda ui, arbiter, yes: ran.append((arbiter.host, arbiter.algorithm, yes)))
-    monkeypatch.setattr("clusterd.admin.arbiter.remove_arbiter", lambda *_, **options: ran.append("remove"))
+    monkeypatch.setattr("clusterd.admin.arbiter.remove.remove_arbiter", lambda *_, **options: ran.append("remove"))
     odd = "Clusters with an odd node count are not officially supported!\n"
     assert pvecm("qdevice", "setup", "10.0.0.9")[2].startswith(odd)
     assert pvecm("qdevice", "remove")[2] == "No QDevice configured!\n"

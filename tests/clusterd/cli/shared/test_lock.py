@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.admin import locked_command
+from clusterd.admin.lock import run as run_lock
 from clusterd.cli.shared import lock
 from clusterd.client import Client
 from clusterd.host.process_stat import start_time
@@ -100,7 +100,7 @@ def test_command_that_ignores_sigterm_is_killed(
     ctl: Ctl, node: ServedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     """A command that ignores SIGTERM receives SIGKILL after KILL_AFTER."""
-    monkeypatch.setattr(locked_command, "KILL_AFTER", 0.05)
+    monkeypatch.setattr(run_lock, "KILL_AFTER", 0.05)
     run = run_and_lose(ctl, node, tmp_path, "trap '' TERM; touch ready; while :; do sleep 0.01; done")
     assert run.status == 137
 
@@ -118,7 +118,7 @@ def test_started_processes_are_terminated(
 ):
     """Processes started by the command are terminated too. Otherwise, they would run at the same time as the next
     holder."""
-    monkeypatch.setattr(locked_command, "KILL_AFTER", 0.2)
+    monkeypatch.setattr(run_lock, "KILL_AFTER", 0.2)
     assert run_and_lose(ctl, node, tmp_path, script).status in (143, 137)
     assert start_time(int((tmp_path / "started").read_text())) is None
 
@@ -215,7 +215,7 @@ def test_lock_outlives_killed_clusterctl_until_command_ends(node: ServedNode):
 LATE = """
 import os, subprocess, sys, time
 from pathlib import Path
-from clusterd.admin import locked_command
+from clusterd.admin.lock import run as locked_command
 from clusterd.cli.main import main
 
 begin, watch = subprocess.Popen, locked_command._watch

@@ -8,7 +8,7 @@ import json
 import pytest
 
 from cfs.node_status.service import ValueChanged
-from clusterd.admin import join_info
+from clusterd.admin.cluster import join_info
 from clusterd.auth import password, tokens, web_users
 from clusterd.client import UsageError
 from clusterd.control.codes import JOIN_DEADLINE

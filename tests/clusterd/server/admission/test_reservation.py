@@ -10,7 +10,7 @@ import pytest
 from pydantic import ValidationError
 
 from cfs.errors import Conflict
-from clusterd.admin.belongings import Belongings
+from clusterd.admin.cluster.join_belongings import Belongings
 from clusterd.config.joining_guests import MAX_GUESTS, PLACEHOLDER
 from clusterd.config.section_file import parse_sections
 from clusterd.control.requests.files import Part

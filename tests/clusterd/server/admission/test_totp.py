@@ -124,7 +124,12 @@ def test_only_one_function_checks_a_password_from_the_network():
             names = {getattr(node, "attr", None) or getattr(node, "id", None) for node in ast.walk(ast.parse(text))}
             if names & {"password_part", "scrypt", "matches"}:
                 found.add(str(file.relative_to(ROOT / "clusterd")))
-    assert found == {"auth/password.py", "server/admission/password_check.py", "admin/accounts.py", "admin/create.py"}
+    assert found == {
+        "auth/password.py",
+        "server/admission/password_check.py",
+        "admin/access/accounts.py",
+        "admin/cluster/create_steps.py",
+    }
 
 
 def test_a_check_that_knows_no_second_factor_refuses_the_password(world: LoginWorld):

@@ -1,0 +1,1 @@
+"""Workflows on users, API tokens, keys and certificates."""

@@ -1,0 +1,1 @@
+"""Workflows on the cluster as a whole: `create`, `join`, `leave`, `recover`, `status` and others."""

@@ -1,0 +1,1 @@
+"""The workflows of `clusterctl lab` that need more than clusterd/lab/."""

@@ -1,0 +1,1 @@
+"""Parts that the workflows of several folders use."""
