@@ -18,7 +18,7 @@ To add a command, write a typed function in the folder of its topic, and add a l
 
 Every option with a value needs a `metavar`. A command returns its exit status, or None for 0, and raises ClientError
 if it fails. Other packages can add a Group through the entry point `clusterd.commands`. For good examples of commands,
-see status/status.py.
+see cluster/status.py.
 """
 
 from __future__ import annotations
@@ -29,86 +29,86 @@ from clusterd.cli.declare import Group
 from clusterd.host import extensions
 
 COMMANDS: dict[str, str | Group] = {
-    "status": ".status.status:status",
+    "status": ".cluster.status:status",
     "doctor": ".doctor:doctor",
-    "log": ".shared.log:log",
-    "events": ".status.status:events",
-    "quorum": ".status.status:quorum",
-    "wait-quorum": ".status.status:wait_quorum",
+    "log": ".cluster.log:log",
+    "events": ".cluster.status:events",
+    "quorum": ".cluster.status:quorum",
+    "wait-quorum": ".cluster.status:wait_quorum",
     "version": ".help:version",
     "help": ".help:help_",
     # Forming a cluster
     "create": ".cluster.create:create",
     "join": ".cluster.join:join",
     "leave": ".cluster.leave:leave",
-    "join-info": ".cluster.invite:info",
-    "password": ".cluster.invite:password",
-    "updatecerts": ".config.keys:updatecerts",
-    "import": ".cluster.importing:import_",
-    "rename": ".config.nodes:rename_either",
-    "expected": ".config.expected:expected",
-    "keygen": ".config.keys:keygen",
-    "identity": ".config.keys:identity",
+    "join-info": ".node.invite:info",
+    "password": ".node.invite:password",
+    "updatecerts": ".access.keys:updatecerts",
+    "import": ".importing:import_",
+    "rename": ".node.rename:rename_either",
+    "expected": ".cluster.expected:expected",
+    "keygen": ".access.keys:keygen",
+    "identity": ".access.keys:identity",
     # Emergencies
-    "backup": ".cluster.backup:backup",
-    "restore": ".cluster.restore:restore",
+    "backup": ".backup.backup:backup",
+    "restore": ".backup.restore:restore",
     "recover": ".cluster.recover:recover",
     "shutdown": ".cluster.shutdown:shutdown",
     # This host
     "web": ".access.web_link:web",
     "manual": ".manual_pages:write_all",
     "completion": ".complete:script",
-    "install": ".cluster.host:install",
-    "uninstall": ".cluster.host:uninstall",
-    "start": ".cluster.host:start",
-    "stop": ".cluster.host:stop",
+    "install": ".processes.this_host:install",
+    "uninstall": ".processes.this_host:uninstall",
+    "start": ".processes.this_host:start",
+    "stop": ".processes.this_host:stop",
     # Nouns
     "node": Group(
         "List, invite, remove, change and restart nodes.",
         {
-            "list": ".status.status:nodes",
-            "invite": ".cluster.invite:invite",
-            "remove": ".cluster.remove:remove",
-            "rename": ".config.nodes:rename",
-            "set": ".config.nodes:set_",
-            "restart": ".cluster.restart:restart",
-            "maintenance": ".cluster.node_maintenance:maintenance",
-            "sleep": ".cluster.sleep:sleep",
-            "wake": ".cluster.sleep:wake",
+            "list": ".node.list:nodes",
+            "invite": ".node.invite:invite",
+            "remove": ".node.remove:remove",
+            "rename": ".node.rename:rename",
+            "set": ".node.set:set_",
+            "restart": ".node.restart:restart",
+            "maintenance": ".node.maintenance:maintenance",
+            "sleep": ".node.sleep:sleep",
+            "wake": ".node.wake:wake",
         },
     ),
     "link": Group(
         "Manage links, the networks that connect the nodes.",
         {
-            "list": ".status.status:links",
-            "check": ".network.check:check",
-            "add": ".config.links:add",
-            "set": ".config.links:set_",
-            "remove": ".config.links:remove",
+            "list": ".link.list:links",
+            "check": ".link.check:check",
+            "add": ".link.add:add",
+            "set": ".link.set:set_",
+            "remove": ".link.remove:remove",
         },
         aliases={"change": "set"},
     ),
     "arbiter": Group(
         "Manage the arbiter, which breaks ties between nodes.",
         {
-            "setup": ".cluster.arbiter:setup",
-            "status": ".cluster.arbiter:status",
-            "allow": ".cluster.arbiter:allow",
-            "remove": ".cluster.arbiter:remove",
+            "setup": ".arbiter.setup:setup",
+            "status": ".arbiter.status:status",
+            "allow": ".arbiter.allow:allow",
+            "remove": ".arbiter.remove:remove",
         },
     ),
     "config": Group(
         "Show and change the configuration, corosync.conf.",
         {
-            "show": ".config.settings:show",
-            "get": ".config.settings:get",
-            "set": ".config.settings:set_",
-            "edit": ".config.settings:edit",
-            "undo": ".config.settings:undo",
-            "reload": ".config.settings:reload",
+            "show": ".config.get:show",
+            "get": ".config.get:get",
+            "set": ".config.set:set_",
+            "edit": ".config.edit:edit",
+            "undo": ".config.undo:undo",
+            "reload": ".config.reload:reload",
         },
     ),
-    "key": Group("Manage the cluster key.", {"rotate": ".config.keys:rotate"}),
+    "key": Group("Manage the cluster key.", {"rotate": ".access.keys:rotate"}),
     "fs": Group(
         "Read and change the files that all nodes share.",
         {
@@ -134,15 +134,15 @@ COMMANDS: dict[str, str | Group] = {
     "lock": Group(
         "Run commands under cluster-wide locks.",
         {
-            "run": ".shared.lock:run",
-            "ctdb": ".shared.ctdb:hold",
-            "list": ".shared.lock:list_",
-            "release": ".shared.lock:release",
+            "run": ".lock.run:run",
+            "ctdb": ".lock.ctdb:hold",
+            "list": ".lock.run:list_",
+            "release": ".lock.run:release",
         },
     ),
     "value": Group(
         "Share status values with all nodes.",
-        {"get": ".shared.status_values:get", "set": ".shared.status_values:set_"},
+        {"get": ".cluster.status_values:get", "set": ".cluster.status_values:set_"},
     ),
     "user": Group(
         "Manage the users of the web interface.",
@@ -163,12 +163,13 @@ COMMANDS: dict[str, str | Group] = {
         "Use your own certificates for HTTPS.",
         {"set": ".access.certificate:set_", "show": ".access.certificate:show", "remove": ".access.certificate:remove"},
     ),
-    "update": Group("Update the nodes, one after the other.", {"status": ".status.update:status"}),
+    "update": Group("Update the nodes, one after the other.", {"status": ".cluster.update_status:status"}),
     "explain": Group(
-        "Predict the effects of failures.", {"quorum": ".explain:quorum", "failover": ".explain:failover"}
+        "Predict the effects of failures.",
+        {"quorum": ".cluster.explain:quorum", "failover": ".cluster.explain:failover"},
     ),
-    "compat": Group("Run programs for corosync and pmxcfs.", {"status": ".status.compat:status"}),
-    "qnetd": Group("Show the arbiter that runs on this host.", {"status": ".status.arbiter:status"}),
+    "compat": Group("Run programs for corosync and pmxcfs.", {"status": ".processes.compat_status:status"}),
+    "qnetd": Group("Show the arbiter that runs on this host.", {"status": ".arbiter.qnetd_status:status"}),
     "lab": Group(
         """Run a test cluster of real daemons on this host, without root.
 
@@ -198,8 +199,8 @@ ALIASES = {
     "undo": "config undo",
     "reload": "config reload",
     # These take other arguments than their successors, so they have functions of their own.
-    "set-votes": ".config.nodes:set_votes",
-    "set-address": ".config.nodes:set_address",
+    "set-votes": ".node.set:set_votes",
+    "set-address": ".node.set:set_address",
 }
 """The words of version 0.3 that the help no longer shows. Scripts use them, so they must keep working."""
 

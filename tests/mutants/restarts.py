@@ -278,7 +278,7 @@ MUTANTS: list[Mutant] = [
         "{', '.join(missing)}\" if False else",
         "L9",
         "A node restarts although the others cannot spare it.",
-        harness="test:clusterd/cli/test_restart.py::test_a_node_waits_until_the_others_can_spare_it",
+        harness="test:clusterd/cli/node/test_restart.py::test_a_node_waits_until_the_others_can_spare_it",
     ),
     Mutant(
         "restarts-overlap",
@@ -287,7 +287,7 @@ MUTANTS: list[Mutant] = [
         "",
         "L9",
         "A node restarts while another one has not returned.",
-        harness="test:clusterd/cli/test_restart.py::test_only_one_node_restarts_at_a_time",
+        harness="test:clusterd/cli/node/test_restart.py::test_only_one_node_restarts_at_a_time",
     ),
     Mutant(
         "restart-without-quorum-overlaps",
@@ -296,7 +296,7 @@ MUTANTS: list[Mutant] = [
         "if True:",
         "L9",
         "A node that has lost its quorum to another one's restart restarts too.",
-        harness="test:clusterd/cli/test_restart.py::test_only_one_node_restarts_at_a_time",
+        harness="test:clusterd/cli/node/test_restart.py::test_only_one_node_restarts_at_a_time",
     ),
     Mutant(
         "restart-ends-before-the-first-write",
@@ -305,7 +305,7 @@ MUTANTS: list[Mutant] = [
         "if False and not wait_until(",
         "L9",
         "The next node restarts before this one can write.",
-        harness="test:clusterd/cli/test_restart.py::test_the_lock_and_the_mark_last_until_the_node_can_write_again",
+        harness="test:clusterd/cli/node/test_restart.py::test_the_lock_and_the_mark_last_until_the_node_can_write_again",
     ),
     Mutant(
         "restart-without-a-mark",
@@ -314,7 +314,7 @@ MUTANTS: list[Mutant] = [
         "pass",
         "V2",
         "The daemon stops while the guard is armed.",
-        harness="test:clusterd/cli/test_restart.py::test_the_lock_and_the_mark_last_until_the_node_can_write_again",
+        harness="test:clusterd/cli/node/test_restart.py::test_the_lock_and_the_mark_last_until_the_node_can_write_again",
     ),
     Mutant(
         "clients-do-not-wait-for-the-record",

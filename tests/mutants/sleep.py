@@ -141,7 +141,7 @@ MUTANTS: list[Mutant] = [
         '_require_empty(name, [], f"then try again, or undo',
         "Z1",
         "A host powers off under a running guest.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_a_guest_that_stays_on_is_named_with_its_own_way_out",
+        harness="test:clusterd/cli/node/test_sleep.py::test_a_guest_that_stays_on_is_named_with_its_own_way_out",
     ),
     Mutant(
         "asleep-without-asking",
@@ -150,7 +150,7 @@ MUTANTS: list[Mutant] = [
         "",
         "Z1",
         "Nobody is asked before guests lose their protection.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_it_asks_before_a_guest_loses_its_only_spare_node",
+        harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_a_guest_loses_its_only_spare_node",
     ),
     Mutant(
         "one-copy-is-no-risk",
@@ -159,7 +159,7 @@ MUTANTS: list[Mutant] = [
         "if False:",
         "Z1",
         "Nobody is asked before a single copy of the files is left.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_it_asks_before_one_copy_is_left",
+        harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_one_copy_is_left",
     ),
     Mutant(
         "two-votes-are-no-risk",
@@ -168,7 +168,7 @@ MUTANTS: list[Mutant] = [
         "if False and",
         "Z1",
         "Nobody is asked before too few votes are left to restart guests.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_it_asks_before_too_few_votes_are_left_to_restart_guests",
+        harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_too_few_votes_are_left_to_restart_guests",
     ),
     Mutant(
         "asked-only-before-its-turn",
@@ -177,7 +177,7 @@ MUTANTS: list[Mutant] = [
         "",
         "Z1",
         "Two commands at once leave one copy without a question.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_it_waits_for_another_node_to_fall_asleep_and_asks_then",
+        harness="test:clusterd/cli/node/test_sleep.py::test_it_waits_for_another_node_to_fall_asleep_and_asks_then",
     ),
     Mutant(
         "sleep-ignores-other-sleepers",
@@ -186,7 +186,7 @@ MUTANTS: list[Mutant] = [
         "",
         "Z1",
         "A node gives up its vote while another one is still falling asleep.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_it_waits_for_another_node_to_fall_asleep_and_asks_then",
+        harness="test:clusterd/cli/node/test_sleep.py::test_it_waits_for_another_node_to_fall_asleep_and_asks_then",
     ),
     Mutant(
         "sleep-ends-before-the-power-off",
@@ -195,7 +195,7 @@ MUTANTS: list[Mutant] = [
         "",
         "Z1",
         "The command reports that a node sleeps although it stays on.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_a_node_that_stays_on_is_not_reported_as_asleep",
+        harness="test:clusterd/cli/node/test_sleep.py::test_a_node_that_stays_on_is_not_reported_as_asleep",
     ),
     Mutant(
         "wake-ends-before-the-vote",
@@ -204,6 +204,6 @@ MUTANTS: list[Mutant] = [
         ":",
         "Z2",
         "Guests return to a node that has no vote yet.",
-        harness="test:clusterd/cli/cluster/test_sleep.py::test_no_guest_returns_before_the_vote",
+        harness="test:clusterd/cli/node/test_sleep.py::test_no_guest_returns_before_the_vote",
     ),
 ]

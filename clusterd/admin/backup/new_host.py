@@ -5,7 +5,7 @@ nodes of the old cluster therefore cannot interfere, but they can join the resto
 arbiter, does not use the original cluster's keys, and does not start its guests (restored_tree.py).
 
 All files are written before the daemon starts, and the configuration is written last. An interrupted or failed restore
-is rolled back like an interrupted join (clusterd/admin/undo/).
+is rolled back like an interrupted join (clusterd/admin/shared/resume.py).
 """
 
 from __future__ import annotations

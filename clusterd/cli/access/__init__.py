@@ -1,1 +1,1 @@
-"""Commands for the web interface: its address, users, API tokens and certificates."""
+"""Implements the commands for users, API tokens, keys and certificates."""

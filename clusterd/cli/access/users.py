@@ -11,7 +11,7 @@ import click
 
 from clusterd.auth.credentials import Role
 from clusterd.cli import options
-from clusterd.cli.cluster.new_password import read_new_password
+from clusterd.cli.access.new_password import read_new_password
 from clusterd.cli.declare import argument, command
 from clusterd.cli.steps import is_interactive, read_code
 from clusterd.cli.terminal import Terminal

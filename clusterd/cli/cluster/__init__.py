@@ -1,1 +1,1 @@
-"""Implements the commands that create, join and leave a cluster."""
+"""Implements the commands on the cluster as a whole: `create`, `join`, `leave`, `recover`, `status` and others."""

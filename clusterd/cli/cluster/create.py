@@ -9,7 +9,7 @@ import click
 
 from clusterd.admin.shared import names
 from clusterd.cli import options, steps
-from clusterd.cli.cluster.new_password import read_new_password
+from clusterd.cli.access.new_password import read_new_password
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import write_stderr
 from clusterd.cli.terminal import Terminal

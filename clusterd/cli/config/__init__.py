@@ -1,1 +1,1 @@
-"""Implements the commands that change corosync.conf on all nodes."""
+"""Implements `clusterctl config`."""

@@ -21,7 +21,7 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
            number of votes as in Proxmox VE.
     """
     from clusterd.admin.arbiter.setup_steps import Arbiter
-    from clusterd.cli.cluster.arbiter import set_up_here
+    from clusterd.cli.arbiter.setup import set_up_here
     from quorum.device.types import DEFAULT_PORT
 
     status = _checked_status()

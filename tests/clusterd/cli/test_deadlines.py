@@ -25,7 +25,7 @@ from clusterd.control import frames, sockets
 from clusterd.host import local_arbiter as local_client
 from clusterd.qnetd.__main__ import main as qnetd
 from guests.cli.qm import COMMANDS as QM
-from tests.clusterd.admin.test_https_client import PAIRS
+from tests.clusterd.admin.shared.test_https_client import PAIRS
 from tests.clusterd.cli.silence import Silence
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.fake import FakeBackend

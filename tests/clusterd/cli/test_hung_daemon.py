@@ -11,7 +11,7 @@ import pytest
 from clusterd.admin.cluster import join_steps, leave
 from clusterd.admin.processes import service
 from clusterd.admin.shared import this_node
-from clusterd.cli.cluster import restore
+from clusterd.cli.backup import restore
 from clusterd.client import Client, NoDaemon, protocol
 from clusterd.state import node_paths
 from tests.clusterd.cli.conftest import Ctl

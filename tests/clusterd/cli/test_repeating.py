@@ -88,7 +88,7 @@ QUERIES = {
     *("help", "version", "config show", "config get"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
-"""Commands that need an arbiter: see tests/clusterd/cli/cluster/test_qdevice.py."""
+"""Commands that need an arbiter: see tests/clusterd/cli/arbiter/test_setup.py."""
 OWN_CODES = ("fs ", "lock ", "lab ", "guest ")
 """Groups of commands that exit 6 or 7 if an entry, a lock, a lab or a guest exists already or is missing."""
 

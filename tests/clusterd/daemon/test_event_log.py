@@ -49,6 +49,7 @@ class Told:
         self.history = ClusterLog()
         self.trial = SimpleNamespace(is_open=False, waits_for_disk=False, missing=lambda: ("no contact with hp3",))
         config = SimpleNamespace(me=1, votes={1: 1, 2: 1, 3: 1}, name_of="hp{}".format, config_version=2)
+        config.transport = SimpleNamespace(totem=SimpleNamespace(token=0.6))
         node: Any = SimpleNamespace(
             me=1,
             replica=SimpleNamespace(status=lambda: self.store),

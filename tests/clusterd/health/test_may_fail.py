@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from clusterd.admin.cluster.explain_quorum import QuorumReport
-from clusterd.cli.explain import quorum_text
+from clusterd.cli.cluster.explain import quorum_text
 from clusterd.cli.render import to_text
 from clusterd.control.responses.status import Status
 from clusterd.node import arbiter_view

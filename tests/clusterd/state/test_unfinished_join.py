@@ -22,7 +22,7 @@ LOG = logging.getLogger("unsettled")
 WATCHED = """
 import os, signal, sys
 from pathlib import Path
-from clusterd.admin.undo.guard import clean_up_if_killed
+from clusterd.admin.shared.guard import clean_up_if_killed
 done = clean_up_if_killed(lambda: Path(sys.argv[1]).write_text("cleaned up"))
 if sys.argv[2] == "done":
     done()

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from tests.clusterd.admin.test_https_client import PAIRS
+from tests.clusterd.admin.shared.test_https_client import PAIRS
 from tests.harness.cluster import clusterctl
 from tests.harness.processes import ROOT
 

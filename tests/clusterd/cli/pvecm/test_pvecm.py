@@ -371,7 +371,7 @@ def test_errors_of_clusterctl_have_no_prefix(pvecm: Pvecm, node: ServedNode):
 def test_qdevice_has_the_checks_of_proxmox(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """The checks come before any change, with the messages of Proxmox VE (203, 217)."""
     ran: list[object] = []
-    setup = "clusterd.cli.cluster.arbiter.set_up_here"
+    setup = "clusterd.cli.arbiter.setup.set_up_here"
     monkeypatch.setattr(setup, lambda ui, arbiter, yes: ran.append((arbiter.host, arbiter.algorithm, yes)))
     monkeypatch.setattr("clusterd.admin.arbiter.remove.remove_arbiter", lambda *_, **options: ran.append("remove"))
     odd = "Clusters with an odd node count are not officially supported!\n"

@@ -1,0 +1,1 @@
+"""Implements `clusterctl arbiter` and `qnetd`."""

@@ -1,0 +1,31 @@
+"""`arbiter remove`: lets the cluster continue without an arbiter."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from clusterd.cli import options
+from clusterd.cli.declare import command
+from clusterd.cli.steps import confirm
+from clusterd.cli.terminal import Terminal
+from clusterd.text import printable
+
+if TYPE_CHECKING:
+    pass
+
+
+@command
+@options.yes
+@options.dry_run
+def remove(ui: Terminal, yes: bool, dry_run: bool) -> None:
+    """Continue without an arbiter.
+
+    Before another cluster with the same name can use the arbiter, run
+    `clusterd-qnetd forget NAME` on its host.
+    """
+    from clusterd.admin.arbiter.remove import remove_arbiter
+
+    with ui.client() as client:
+        print(
+            ui, remove_arbiter(client, confirm=lambda text: confirm(printable(text), yes), dry_run=dry_run, report=ui)
+        )

@@ -1,1 +1,0 @@
-"""Implements `clusterctl link check`."""

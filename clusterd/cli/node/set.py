@@ -1,0 +1,71 @@
+"""`node set`, and its older forms `set-votes` and `set-address`."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import click
+
+from clusterd.admin.shared import names
+from clusterd.cli import options
+from clusterd.cli.config.progress import confirmed_change, run_change
+from clusterd.cli.declare import argument, command
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import MEMBER, Value, number
+from clusterd.client import UsageError
+
+_VOTES = number(0, 65535)
+node_argument = argument("node", "name, id or address of the node", MEMBER)
+_link = click.option("--link", metavar="K", type=number(0, 7), help="the link of the new address; default: 0")
+
+
+@command
+@node_argument
+@click.option("--votes", metavar="V", type=_VOTES, help="number of votes, 0 or more")
+@click.option("--address", metavar="ADDR", help="new address; the node must already have it")
+@_link
+@click.option("--site", metavar="NAME", type=Value(names.site_name), help="room or town of the node; '' for none")
+@options.dry_run
+@confirmed_change
+def set_(
+    ui: Terminal, node: str, votes: int | None, address: str | None, link: int | None, site: str | None, dry_run: bool
+) -> None:
+    """Change a node's votes, site or address.
+
+    Votes change one at a time, so that two parts can never both be quorate.
+    """
+    from clusterd.admin.node import set as workflow
+
+    if [votes, address, site].count(None) != 2 or (link is not None and address is None):
+        raise UsageError(
+            "specify either --votes V, --site NAME or --address ADDR [--link K]", "clusterctl node set --help"
+        )
+    if votes is not None:
+        run_change(ui, partial(workflow.set_votes, node=node, votes=votes, dry_run=dry_run))
+    elif address is not None:
+        run_change(ui, partial(workflow.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
+    else:
+        run_change(ui, partial(workflow.set_site, node=node, site=site or "", dry_run=dry_run))
+
+
+@command
+@node_argument
+@argument("votes", "number of votes, 0 or more", _VOTES, metavar="V")
+@options.dry_run
+def set_votes(ui: Terminal, node: str, votes: int, dry_run: bool) -> None:
+    """Change a node's votes, like `node set NODE --votes V`."""
+    from clusterd.admin.node import set as workflow
+
+    run_change(ui, partial(workflow.set_votes, node=node, votes=votes, dry_run=dry_run))
+
+
+@command
+@node_argument
+@argument("address", "new address; the node must already have it", metavar="ADDR")
+@_link
+@options.dry_run
+def set_address(ui: Terminal, node: str, address: str, link: int | None, dry_run: bool) -> None:
+    """Change a node's address, like `node set NODE --address ADDR`."""
+    from clusterd.admin.node import set as workflow
+
+    run_change(ui, partial(workflow.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))

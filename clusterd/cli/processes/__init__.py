@@ -1,0 +1,1 @@
+"""Implements the commands that install, start and inspect this host's programs."""

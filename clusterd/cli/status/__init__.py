@@ -1,1 +1,0 @@
-"""Implements the commands that show the state of the cluster."""
