@@ -29,7 +29,6 @@ from typing import Any
 from unittest import mock
 
 from bench import channel
-from bench.scale import meter
 from bench.stack_sampler import SamplingWatch
 from clusterd import __main__ as clusterd_main
 from clusterd.daemon.daemon import Daemon
@@ -274,19 +273,14 @@ class MeasuredDaemon(Daemon):
 
     _agent: Agent | None = None
     _serving: asyncio.Task[None] | None = None
-    _meter: meter.Meter | None = None
 
     async def run(self, ready: Callable[[], None]) -> int:
         def begin() -> None:
             self._agent = Agent(self)
-            self._meter = meter.Meter(self) if meter.PLACE in os.environ else None
             self._serving = asyncio.get_running_loop().create_task(self._agent.serve())
             ready()
 
-        status = await super().run(begin)
-        if self._meter is not None:
-            self._meter.save(os.environ[meter.PLACE])
-        return status
+        return await super().run(begin)
 
     def _on_event(self, event: NodeEvent) -> None:
         if isinstance(event, GroupMessage | GroupChange) and event.group == GROUP:

@@ -1,1 +1,0 @@
-"""Measures how cost grows with the number of nodes."""
