@@ -29,7 +29,6 @@ from typing import Any
 from unittest import mock
 
 from bench import channel
-from bench.stack_sampler import SamplingWatch
 from clusterd import __main__ as clusterd_main
 from clusterd.daemon.daemon import Daemon
 from clusterd.node.events import NodeEvent
@@ -291,8 +290,5 @@ class MeasuredDaemon(Daemon):
 
 
 if __name__ == "__main__":
-    with (
-        mock.patch("clusterd.daemon.daemon.Daemon", MeasuredDaemon),
-        mock.patch("clusterd.host.loop_watch.watch.LoopWatch", SamplingWatch),
-    ):
+    with mock.patch("clusterd.daemon.daemon.Daemon", MeasuredDaemon):
         sys.exit(clusterd_main.main())

@@ -184,11 +184,11 @@ def run_alone(options: DaemonOptions, log: Log) -> int:
 
 def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
     """Run the daemon until it stops, and return its exit code. Code 2 means that restarting would not help."""
+    import uvloop
+
     from cfs.io.database import StoreTooNew
     from clusterd.daemon.daemon import Daemon
     from clusterd.host.garbage_plan import GarbagePlan
-    from clusterd.host.loop_watch.loop import WatchedLoop
-    from clusterd.host.loop_watch.watch import LoopWatch
     from clusterd.host.realtime import freeze_garbage, lock_memory, schedule_realtime
     from clusterd.host.systemd import Notifier
     from clusterd.state import old_cluster
@@ -196,31 +196,29 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
     from transport.errors import ClusterError
 
     config = files.config
-    watch = LoopWatch(log)
 
-    def ready() -> None:
+    def ready(daemon: Daemon) -> None:
         if wiring.local is None:  # local mode has no ring whose deadlines must be met
             release_startup_memory()
             lock_memory(log)
             if config.realtime:
                 schedule_realtime(log)
         freeze_garbage()
-        watch.start(GarbagePlan(asyncio.get_running_loop()).on_work)
+        daemon.on_activity = GarbagePlan(asyncio.get_running_loop()).on_activity
 
     async def run() -> int:
-        return await Daemon(wiring, files, log, Notifier(), watch).run(ready)
+        daemon = Daemon(wiring, files, log, Notifier())
+        return await daemon.run(partial(ready, daemon))
 
     log.info(f"clusterd {_version()}: cluster {config.cluster_name}, node {config.name_of(config.me)}")
     try:
         if wiring.local is None:
             old_cluster.quarantine_standalone_tree(NodePaths(wiring.config, wiring.state, wiring.socket), config, log)
-        with asyncio.Runner(loop_factory=lambda: WatchedLoop(watch)) as runner:
+        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
             return runner.run(run())
     except (ClusterError, OSError) as error:
         log.error(f"cannot start: {error}")
         return 2 if isinstance(error, StoreTooNew) else 1
-    finally:
-        watch.stop()
 
 
 main = partial(invoke, command)

@@ -25,13 +25,11 @@ from bench.stats import percentile
 from bench.subjects import Times
 from bench.suites.latency import SIZE, latencies
 from bench.summary import OURS
-from clusterd.control.responses.status import Culprit
 
 EVERY = 1_000_000  # ns between two messages
 ENTRIES = 100_000
 WITH, WITHOUT = "real-time", "not real-time"
 P999 = "p99.9"
-_TOLD = 10  # functions printed that blocked an event loop
 _WARM_UP = 300  # messages
 _BIN = 100_000_000  # ns per point of the timeline
 _WAIT = 5.0  # seconds after the last message for late ones
@@ -75,7 +73,6 @@ def run(options: Options, report: Report) -> None:
     rounds = min(options.rounds, _ROUNDS) if options.full else 1
     cases = [case for case in CASES if options.is_detailed or not case.filled]
     report.expect(len(cases) * rounds)
-    blocked = BlockedLoops()
     for turn in range(1, rounds + 1):
         for filled in sorted({case.filled for case in cases}):
 
@@ -90,12 +87,9 @@ def run(options: Options, report: Report) -> None:
                     for case in cases:
                         if case.filled == filled:
                             with report.doing(f"{case.name}, round {turn} of {rounds}"):
-                                _one(ring, case, turn, options, found, blocked)
+                                _one(ring, case, turn, options, found)
 
             contest.retry(report, f"{'large' if filled else 'small'} store, round {turn}", once)
-    for line in blocked.report_worst(report):
-        if options.is_detailed:
-            report.line(line)
     found.print_table(
         "Delivery latency beside other work",
         f"{SIZE} B every {EVERY / 1e6:g} ms from one daemon; from the planned time of a message to its last delivery. "
@@ -105,7 +99,7 @@ def run(options: Options, report: Report) -> None:
     )
 
 
-def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures, blocked: BlockedLoops) -> None:
+def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures) -> None:
     sender = ring.ids[turn % len(ring.ids)]
     joins = ring.ids[(turn + 1) % len(ring.ids)]
     place = {"flood": ring.cluster.lab.directory, "hog": ""}
@@ -113,7 +107,6 @@ def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures
         time.sleep(_SETTLE)
         for how in (WITH, WITHOUT) if options.is_detailed else (WITH,):
             if case.joining:
-                blocked.collect(ring, case.name)
                 ring.cluster.empty(joins)
             with scheduled(ring, how) as possible:
                 if not possible:
@@ -128,7 +121,6 @@ def _one(ring: Clusterd, case: Case, turn: int, options: Options, found: Figures
                     with ring.cluster.client(joins) as asked:
                         still = asked.status()["store"]["state"] != "synced"
                     found.value(case.name, OURS, f"transfer went on to the end, {how}", "yes", turn, float(still))
-            blocked.collect(ring, case.name)
             lost = fill_missing(told, time.monotonic_ns())
             _, last = latencies(told, [sender], _WARM_UP)
             found.times(case.name, OURS, f"{ALL}, {how}", turn, last)
@@ -207,45 +199,3 @@ def scheduled(ring: Clusterd, how: str) -> Iterator[bool]:
         for thread, (policy, parameter) in before.items():
             with suppress(ProcessLookupError):
                 os.sched_setscheduler(thread, policy, parameter)
-
-
-class BlockedLoops:
-    """Collects what blocked the daemons' event loops, from `loop` in their status."""
-
-    def __init__(self) -> None:
-        self._before: dict[tuple[int, str], Culprit] = {}  # by pid and function, at the last call
-        self._found: dict[str, tuple[Culprit, set[str]]] = {}
-
-    def collect(self, ring: Clusterd, case: str) -> None:
-        """Assign everything new since the last call to this case."""
-        for node in ring.ids:
-            with ring.cluster.client(node) as client:
-                status = client.status()
-            for now in status["loop"]["culprits"]:
-                key = status["node"]["pid"], now["where"]
-                before = self._before.get(key)
-                self._before[key] = now
-                if before is None or now["times"] > before["times"]:
-                    self._add(now, before, case)
-
-    def _add(self, now: Culprit, before: Culprit | None, case: str) -> None:
-        none: Culprit = {"where": now["where"], "times": 0, "total_s": 0.0, "computed_s": 0.0, "longest_s": 0.0}
-        known, cases = self._found.setdefault(now["where"], (none.copy(), set()))
-        before = before or none
-        known["times"] += now["times"] - before["times"]
-        known["total_s"] += now["total_s"] - before["total_s"]
-        known["computed_s"] += now["computed_s"] - before["computed_s"]
-        known["longest_s"] = max(known["longest_s"], now["longest_s"])
-        cases.add(case)
-
-    def report_worst(self, report: Report) -> Iterator[str]:
-        """Yield a line for each of the worst functions, and write all functions to the results."""
-        worst_first = sorted(self._found.values(), key=lambda found: -found[0]["longest_s"])
-        for number, (culprit, cases) in enumerate(worst_first):
-            report.record("jitter", "held an event loop", {**culprit, "during": sorted(cases)})
-            if number < _TOLD:
-                computing = culprit["computed_s"] / culprit["total_s"]
-                yield (
-                    f"event loop blocked {culprit['times']} times, for up to {culprit['longest_s'] * 1e3:.1f} ms "
-                    f"({computing:.0%} computing), by {culprit['where']}; during: {', '.join(sorted(cases))}"
-                )

@@ -59,7 +59,7 @@ from clusterd.daemon.state_files import StateFiles
 from clusterd.daemon.store_verifier import StoreVerifier
 from clusterd.daemon.votes import VoteChanger
 from clusterd.host import allow_list, daily_backup, interfaces, network_card, power, proxmox, wake_on_lan
-from clusterd.host.loop_watch.watch import LoopWatch
+from clusterd.host.loop_delay import LoopDelay
 from clusterd.host.own_thread import run_in_own_thread
 from clusterd.host.realtime import freeze_new_tree
 from clusterd.host.systemd import RESTART_SIGNAL, Notifier
@@ -134,7 +134,7 @@ class Daemon:
 
     version = __version__
 
-    def __init__(self, options: Options, files: LoadedFiles, log: Log, notifier: Notifier, watch: LoopWatch) -> None:
+    def __init__(self, options: Options, files: LoadedFiles, log: Log, notifier: Notifier) -> None:
         self._options = options
         self.local = options.local is not None
         self.config_name = str(options.config)
@@ -144,7 +144,9 @@ class Daemon:
         self._regrouping: asyncio.Task[None] | None = None
         self.log = self._log = log
         self._notify = notifier
-        self._watch = watch
+        self._delay = LoopDelay()
+        self.on_activity: Callable[[float], None] = lambda now: None
+        """Called with the time of each of the node's events."""
         self._stop = asyncio.Event()
         self._removed = self._restarting = False
         self._forks: ForkWatch | None = None
@@ -252,11 +254,11 @@ class Daemon:
         )
         node.sleep.boot = os.urandom(16).hex() if self._options.lab else wake_on_lan.read_boot_id()  # a lab has no host
         self._driver: Driver[NodeEvent] = Driver(
-            loop, node, self._on_event, self._on_clock_jump, self._watch.on_late_timer
+            loop, node, self._on_event, self._on_clock_jump, self._delay.on_late_timer
         )
         allowed = None if self._options.lab else allow_list.HEURISTICS
         self._arbiter = ArbiterConnection(loop, node, self._driver, self._address_book, self._log, allowed)
-        self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._watch.facts)
+        self._views = NodeViews(node, self.version, started=now, now=clock, wall=time.time, loop=self._delay.facts)
         self._views.arbiter_address = lambda: self._arbiter.address
         self._views.problems.heuristics_refusal = lambda: self._arbiter.refusal
         self._views.is_join_pending = lambda: self._unfinished_join.pending
@@ -449,6 +451,7 @@ class Daemon:
     # -- events of the node ----------------------------------------------------------------------------------
 
     def _on_event(self, event: NodeEvent) -> None:
+        self.on_activity(self._driver.input_time)
         if (handle := self._frequent.get(type(event))) is not None:
             handle(event)
         else:

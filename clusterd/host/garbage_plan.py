@@ -2,7 +2,7 @@
 
 Python starts a collection when more objects have been created than freed. A busy store frees old records as fast as it
 creates new ones, so it triggers no collection. The young generation keeps growing, and one collection eventually has to
-scan all of it. To prevent this, young objects are collected whenever the event loop has done a fixed amount of work.
+scan all of it. To prevent this, young objects are collected at short intervals while the node is active.
 
 A full collection cannot be split into steps. It is needed only for the few reference cycles that have reached the old
 generation. It runs when the daemon has little to do. The longer it takes, the less often it runs.
@@ -18,7 +18,7 @@ from collections.abc import Callable
 from transport.io.repeat import Repeater
 
 WORK = 0.008
-"""Seconds of work between two collections of young objects. In that time, a transfer creates up to 1,000 objects."""
+"""Seconds between two collections of young objects. In that time, a transfer creates up to 1,000 objects."""
 CHECK = 60.0
 """Seconds between two checks for a full collection."""
 REST = 20_000
@@ -40,17 +40,16 @@ class GarbagePlan:
     def __init__(self, loop: asyncio.AbstractEventLoop, cpu_time: Callable[[], float] = time.process_time) -> None:
         self._loop = loop
         self._cpu_time = cpu_time
-        self._worked = 0.0  # seconds since the last collection of young objects
+        self._young_at = 0.0  # no collection of young objects before this time
         self._used = cpu_time()  # at the last check
         self._full_at = 0.0  # no full collection before this time
         self._postponed = 0
         Repeater(loop).every(CHECK, self._check)
 
-    def on_work(self, seconds: float) -> None:
-        """Record the duration of an event loop callback. A collection that is due is scheduled, not run here."""
-        self._worked += seconds
-        if self._worked >= WORK:
-            self._worked = 0.0
+    def on_activity(self, now: float) -> None:
+        """Schedule a collection if one is due. An idle process calls nothing, and so is not woken."""
+        if now >= self._young_at:
+            self._young_at = now + WORK
             self._loop.call_soon(self._collect_young)
 
     def _collect_young(self) -> None:

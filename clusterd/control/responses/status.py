@@ -241,48 +241,19 @@ class SocketCounts(TypedDict):
     bugs: int
 
 
-class Culprit(TypedDict):
-    """Code that blocked the event loop.
-
-    where:      the line that was running, followed by its callers.
-    computed_s: the part of total_s that the thread spent running on a CPU. During the rest, it waited for a disk or
-                another thread.
-    """
-
-    where: str
-    times: int
-    total_s: float
-    computed_s: float
-    longest_s: float
-
-
 class LoopInfo(TypedDict):
-    """Statistics on event loop delays since the daemon started.
+    """The delays of the event loop since the daemon started.
 
-    Durations are totals, except `limit_s` and `*longest_s`. Only delays longer than `limit_s` are counted in `held`,
-    `not_run` and `late`.
-
-    held:        how often a callback blocked the loop. `culprits` lists the worst cases.
-    not_run:     how often other programs, SIGSTOP or the hypervisor kept this process from running during a callback.
-    waited_s:    time during which the process was ready to run but had to wait for a CPU.
-    late:        how often the ring's timer fired late, for any reason.
-    collections: the number of garbage collector runs, in all threads.
+    late:     how often the ring's timer fired more than `limit_s` late.
+    late_s:   the sum of these delays. Older daemons omit it.
+    waited_s: time during which the process was ready to run but had to wait for a CPU.
     """
 
     limit_s: float
-    held: int
-    held_s: float
-    held_longest_s: float
-    not_run: int
-    not_run_s: float
-    not_run_longest_s: float
-    waited_s: float
     late: int
+    late_s: NotRequired[float]
     late_longest_s: float
-    collections: int
-    collections_s: float
-    collection_longest_s: float
-    culprits: list[Culprit]
+    waited_s: float
 
 
 class Problem(TypedDict):

@@ -32,7 +32,7 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
     info = gauge("clusterd_info", "This node and its version. The value is always 1.")
     node, store = status["node"], status["store"]
     info.add(1, node=node["name"], version=node["version"])
-    held = status["loop"]["held_s"] if "loop" in status else None
+    held = status["loop"].get("late_s") if "loop" in status else None
     return [
         info,
         gauge("clusterd_uptime_seconds", "Time since the start of this node's daemon.", node["uptime_s"]),
@@ -43,7 +43,7 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
         gauge("clusterd_store_entries", "Number of files and directories.", store["entries"]),
         gauge("clusterd_store_max_entries", "Limit of the number of files and directories.", store.get("max_entries")),
         gauge("clusterd_token_timeout_seconds", "The token timeout in force.", status["ring"].get("token_s")),
-        counter("clusterd_loop_held_seconds_total", "Time during which slow code or disks blocked the daemon.", held),
+        counter("clusterd_loop_held_seconds_total", "Time by which the daemon's timers were late.", held),
         gauge(
             "clusterd_certificate_end_seconds", "Unix time at which this node's certificate expires.", certificate_end
         ),

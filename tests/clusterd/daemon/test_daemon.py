@@ -13,13 +13,12 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import uvloop
 
 from clusterd.config import authkey
 from clusterd.daemon.daemon import Daemon, LoadedFiles, Options
 from clusterd.daemon.local_mode import LocalMode
 from clusterd.host import power
-from clusterd.host.loop_watch.loop import WatchedLoop
-from clusterd.host.loop_watch.watch import LoopWatch
 from clusterd.host.systemd import Notifier
 from tests.clusterd.config.samples import config_of, three
 
@@ -31,13 +30,12 @@ def run(folder: Path, ready: Callable[[Daemon], object]) -> None:
     nowhere = Path(os.devnull)
     options = Options(folder / "corosync.conf", nowhere, nowhere, folder, str(folder / "socket"), local=LocalMode(True))
     files = LoadedFiles(config_of(three()), os.urandom(authkey.NEW_KEY), os.urandom(authkey.IDENTITY))
-    watch = LoopWatch(LOG)
 
     async def serve() -> int:
-        daemon = Daemon(options, files, LOG, Notifier(), watch)
+        daemon = Daemon(options, files, LOG, Notifier())
         return await daemon.run(partial(ready, daemon))
 
-    with asyncio.Runner(loop_factory=lambda: WatchedLoop(watch)) as runner:
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         assert runner.run(serve()) == 0
 
 

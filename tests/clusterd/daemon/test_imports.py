@@ -14,7 +14,7 @@ PROGRAM = """
 import sys
 from clusterd.__main__ import main
 assert main(["--check", "--config", sys.argv[1], "--node", "1"]) == 2  # validates the file, then misses the keys
-import clusterd.daemon.daemon, clusterd.host.loop_watch.loop
+import clusterd.daemon.daemon, uvloop
 print(*sys.modules)
 """
 HEAVY = {

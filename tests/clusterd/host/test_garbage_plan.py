@@ -70,9 +70,9 @@ def process(monkeypatch: pytest.MonkeyPatch) -> Process:
 
 def test_young_objects_are_collected_although_the_heap_does_not_grow(process: Process) -> None:
     """Each collection is a callback of its own, and every third one includes the middle generation."""
-    for _ in range(6):
-        for _ in range(4):
-            process.plan.on_work(0.3 * WORK)
+    for turn in range(6):
+        for step in range(4):
+            process.plan.on_activity((4 * turn + step) * 0.3 * WORK)
         (collect,) = process.soon
         process.soon.clear()
         collect()

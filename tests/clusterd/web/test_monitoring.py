@@ -29,7 +29,7 @@ class View:
         backend.node_id, backend.node_name = number, f"n{number}"
         self.status, self.links = backend.status(), backend.links()
         self.links["links"] = [row for row in self.links["links"] if row["peer"] != number]
-        self.status["loop"] = {"held_s": 0.5}
+        self.status["loop"] = {"late_s": 0.5}
         self.status["ring"]["token_s"] = 0.6
         self.certificate_end = 400.0 * DAY
         self.uptime = f"0+60x{MINUTES}"

@@ -63,19 +63,10 @@ STORE = {
 }
 LOOP = {
     "limit_s": FLOAT,
-    "held": INT,
-    "held_s": FLOAT,
-    "held_longest_s": FLOAT,
-    "not_run": INT,
-    "not_run_s": FLOAT,
-    "not_run_longest_s": FLOAT,
-    "waited_s": FLOAT,
     "late": INT,
+    "late_s": FLOAT,
     "late_longest_s": FLOAT,
-    "collections": INT,
-    "collections_s": FLOAT,
-    "collection_longest_s": FLOAT,
-    "culprits": [{"where": STR, "times": INT, "total_s": FLOAT, "computed_s": FLOAT, "longest_s": FLOAT}],
+    "waited_s": FLOAT,
 }
 STATUS = {
     "contract": INT,

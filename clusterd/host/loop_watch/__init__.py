@@ -1,1 +1,0 @@
-"""Finds and logs code that blocks the event loop."""
