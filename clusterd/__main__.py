@@ -27,7 +27,6 @@ from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import LEVELS, configure_logging, threshold
-from clusterd.host.memory import release_startup_memory
 from clusterd.host.service_command import HELP_OPTIONS, LEVEL_HELP, invoke, version_option
 from clusterd.state.config_files import DaemonOptions, key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
@@ -199,7 +198,6 @@ def serve(wiring: Options, files: LoadedFiles, log: Log) -> int:
 
     def ready(daemon: Daemon) -> None:
         if wiring.local is None:  # local mode has no ring whose deadlines must be met
-            release_startup_memory()
             lock_memory(log)
             if config.realtime:
                 schedule_realtime(log)

@@ -109,7 +109,6 @@ MEANINGS = {
     },
     "system": {
         "sched_rr": "real-time priority",
-        "busy_poll": "microseconds to poll before sleeping",
         "firewall": "opens the cluster's ports",
     },
 }
@@ -124,7 +123,7 @@ WITHOUT_EFFECT = {
     "quorum.device.net": "tls",
     "logging": "to_stderr to_syslog to_logfile logfile syslog_facility syslog_priority logfile_priority timestamp "
     "fileline function_name blackbox",
-    "system": "priority qb_ipc_type move_to_root_cgroup allow_knet_handle_fallback state_dir",
+    "system": "busy_poll priority qb_ipc_type move_to_root_cgroup allow_knet_handle_fallback state_dir",
 }
 
 

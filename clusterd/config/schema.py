@@ -63,7 +63,6 @@ class ClusterConfig:
     flat:       all values by key path, for comparisons. The paths identify nodes by id and interfaces by link.
     detection:  maximum number of seconds from a node's failure until the new membership is formed.
     realtime:   True if the daemon requests SCHED_RR.
-    busy_poll:  seconds for which the event loop keeps polling after a packet instead of sleeping.
     firewall:   True if clusterd-firewall opens the cluster's ports in the firewalls of the nodes.
     terminal:   True if administrators can open terminals on the nodes in the web interface.
     ip_version: determines which of a host name's addresses is used.
@@ -90,7 +89,6 @@ class ClusterConfig:
     flat: dict[str, str] = field(default_factory=dict, hash=False, repr=False)
     detection: float = 0.0
     realtime: bool = True
-    busy_poll: float = 0.0
     firewall: bool = True
     terminal: bool = False
     ip_version: str = "ipv6-4"
@@ -268,7 +266,6 @@ class _Loader:
             flat=_flat(self.root),
             detection=detection_time(settings),
             realtime=system.sched_rr,
-            busy_poll=system.busy_poll / 1e6,
             firewall=system.firewall,
             terminal=web.terminal,
             ip_version=totem.ip_version,

@@ -1,11 +1,10 @@
 """Defines the sections of corosync.conf and their keys (corosync.conf(5)), including clusterd's additions.
 
 clusterd adds the `store` and `web` sections and these keys: `identity` and `site` (in node), `confirm` and
-`standalone` (in totem), and `busy_poll` and `firewall` (in system).
+`standalone` (in totem), and `firewall` (in system).
 
 Each field is named after its key, and is None if the key is not set. A key is unknown if it has no field, and a section
-is unknown if it is not in `SECTIONS`. Times are in milliseconds, except `confirm` (seconds) and `busy_poll`
-(microseconds).
+is unknown if it is not in `SECTIONS`. Times are in milliseconds, except `confirm` (seconds).
 """
 
 from __future__ import annotations
@@ -35,7 +34,6 @@ from transport.ids import MAX_LINKS
 
 _Transport = Annotated[str, one_of("Invalid transport type; it must be knet", "knet")]
 _IpVersion = Annotated[str, one_of("Invalid ip_version", "ipv4", "ipv6", "ipv4-6", "ipv6-4")]
-_BusyPoll = Annotated[int, integer(0, 10_000)]
 CONFIRM = 60
 """Default of `totem.confirm`: seconds within which all nodes must confirm a new configuration."""
 LEAST_CONFIRM = 5
@@ -281,14 +279,14 @@ class UidGid(SectionModel):
 
 
 class System(SectionModel):
-    """The `system` section, in which only sched_rr, busy_poll (microseconds) and firewall have an effect.
+    """The `system` section, in which only sched_rr and firewall have an effect.
 
     The other keys configure corosync's internals and are accepted without a warning.
     """
 
     sched_rr: Switch = True
-    busy_poll: _BusyPoll = 0
     firewall: Switch = True
+    busy_poll: str = ""  # earlier versions had this option
     priority: str = ""
     qb_ipc_type: str = ""
     move_to_root_cgroup: str = ""

@@ -91,7 +91,6 @@ from transport.events import ConfigurationChange, MergingChange, PathChange, Pee
 from transport.groups import GroupChange, GroupMessage
 from transport.ids import LinkId
 from transport.io.alarm import clock
-from transport.io.busy import BusyPoll
 from transport.io.driver import Driver
 from transport.io.failures import log_failure
 from transport.io.files import DiscardingWriter, FileWriter, read_state_file
@@ -296,10 +295,8 @@ class Daemon:
         self._quarantine = QuarantineReader(self._options.socket)
 
     def _open_network(self, resolve: Resolve) -> None:
-        loop, busy_poll = self._loop, self._files.config.busy_poll
+        loop = self._loop
         receive = self._driver.on_datagrams
-        if busy_poll:
-            receive = BusyPoll(loop, busy_poll, receive)
         if self._options.lab:
             from transport.io.delay_line import DelayLine
 

@@ -13,7 +13,6 @@ import os
 import resource
 import threading
 
-from clusterd.host.memory import find_ring_code
 from transport.core import Log
 
 # ONFAULT locks the pages of a thread's 8 MiB stack only when they are used.
@@ -72,10 +71,23 @@ def lock_memory(log: Log) -> bool:
     if libc.mlockall(_MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT) != 0:
         log.info(f"memory not locked: {os.strerror(ctypes.get_errno())}")
         return False
-    for code in find_ring_code():  # including what has not run yet, such as the handling of a lost token
-        libc.mlock(*code.as_arguments())
+    for start, end in _find_ring_code():  # including what has not run yet, such as the handling of a lost token
+        libc.mlock(ctypes.c_void_p(start), ctypes.c_size_t(end - start))
     log.debug("memory locked")
     return True
+
+
+def _find_ring_code() -> list[tuple[int, int]]:
+    """Return the address ranges that hold the machine code of the interpreter and of the compiled cores."""
+    interpreter = ctypes.addressof(ctypes.c_char.in_dll(ctypes.pythonapi, "PyEval_EvalCode"))
+    found = []
+    with open("/proc/self/maps", "rb") as maps:  # noqa: PTH123
+        for line in maps:
+            addresses, rights = line.split()[:2]
+            start, end = (int(address, 16) for address in addresses.split(b"-"))
+            if rights == b"r-xp" and (start <= interpreter < end or b"__mypyc" in line):
+                found.append((start, end))
+    return found
 
 
 def _capabilities(kind: str) -> set[int]:

@@ -28,10 +28,8 @@ SETTINGS = """[mypy]
 namespace_packages = True
 explicit_package_bases = True
 """
-ENTRY = '__attribute__((optimize(0), section("startup"))) '
-"""Marks code that is long, runs once at import, and need not be fast. Its section follows all other code."""
-EXPORT_STARTUP = "-Wl,--defsym=startup_code=__start_startup"
-"""Exports the address of that section, so that the daemon need not keep it in memory (clusterd/host/memory.py)."""
+ENTRY = "__attribute__((optimize(0))) "
+"""Marks code that is long, runs once at import, and need not be fast."""
 
 
 def compile_copy(
@@ -99,8 +97,7 @@ def _unhurried(text: str) -> str:
 
 def _link(extension: Any, objects: list[str]) -> None:
     path = Path(*extension.name.split(".")).with_suffix(sysconfig.get_config_var("EXT_SUFFIX"))
-    exports = [EXPORT_STARTUP] if extension.name.endswith("__mypyc") else []  # the others only load that library
-    _cc("-shared", *exports, *objects, "-o", str(path))
+    _cc("-shared", *objects, "-o", str(path))
 
 
 def _cc(*arguments: str) -> None:

@@ -25,9 +25,7 @@ def test_other_keys_of_the_system_section_cause_no_warning():
     assert config_of(three("system {\n  priority: max\n  move_to_root_cgroup: no\n}\n")).warnings == ()
 
 
-def test_busy_polling_is_off_by_default():
-    """Busy polling uses a processor while messages arrive, so it must be enabled. The value is in microseconds."""
-    assert config_of(three()).busy_poll == 0.0
-    assert config_of(three("system {\n  busy_poll: 300\n}\n")).busy_poll == 0.0003
-    with pytest.raises(ConfigError):
-        config_of(three("system {\n  busy_poll: 10001\n}\n"))
+def test_busy_poll_is_still_accepted():
+    """The option is gone, but a cluster that has it must start and change its configuration."""
+    config = config_of(three("system {\n  busy_poll: 300\n}\n"))
+    assert not config.warnings and not config.unknown

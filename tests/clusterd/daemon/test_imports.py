@@ -26,7 +26,7 @@ HEAVY = {
 
 @pytest.mark.slow
 def test_large_packages_are_not_loaded(tmp_path: Path):
-    """An idle daemon may use 75 MiB (bench/budgets.py), and has little to spare."""
+    """An idle daemon may use 85 MiB (bench/budgets.py), and has little to spare."""
     config = tmp_path / "corosync.conf"
     config.write_bytes(config_text(3))
     done = subprocess.run([sys.executable, "-c", PROGRAM, config], capture_output=True, text=True, check=True)
