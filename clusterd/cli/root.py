@@ -117,7 +117,6 @@ COMMANDS: dict[str, str | Group] = {
             "cat": ".files.files:cat",
             "edit": ".files.edit:edit",
             "ls": ".files.files:ls",
-            "grep": ".files.grep:grep",
             "stat": ".files.files:stat",
             "rm": ".files.files:rm",
             "mkdir": ".files.files:mkdir",

@@ -44,7 +44,7 @@ OTHERS = """
     node set n2 --votes 2; node rename n2 db2; config show; config get totem.token; config edit;
     set-address n2 10.0.0.9; set-votes n2 2; config set totem.token 3000; rename --cluster new; key rotate;
     arbiter setup 127.0.0.1 --yes; arbiter status; arbiter remove --yes; fs cas a --revision 0; fs cat file;
-    fs edit file; fs ls; fs grep x; fs stat file; fs rm file; fs mkdir d; fs mv file b; fs apply parts;
+    fs edit file; fs ls; fs stat file; fs rm file; fs mkdir d; fs mv file b; fs apply parts;
     fs watch; fs log; fs diff file; fs restore file --revision 1; fs outcome 00000000000000000000000000000000;
     fs discarded; log; log --follow; lock run a -- true; lock ctdb a; lock list; lock release a; value get a;
     value set a b; user list; user password anna --password-file in; user remove anna;

@@ -55,14 +55,6 @@ def test_failed_command_with_full_stdout_keeps_its_exit_status(node: ServedNode)
     assert done.stderr.splitlines()[1:] == ["clusterctl: standard output: No space left on device"]
 
 
-@pytest.mark.parametrize("line", ["$ctl fs grep . >/dev/full", "$ctl fs grep . --json >/dev/full"])
-def test_grep_with_full_stdout_does_not_exit_1(node: ServedNode, line: str):
-    """An exit status of 1 would mean that no line matches."""
-    with Client(node.path) as client:
-        client.put("a", b"text")
-    assert shell(node, line).returncode == 2
-
-
 @pytest.mark.parametrize("command", ["status", "quorum --json", "--help"])
 def test_closed_streams_keep_exit_status(node: ServedNode, command: str):
     """With closed streams, the exit status is the only answer."""
@@ -95,14 +87,6 @@ def test_characters_missing_in_encoding_are_escaped(node: ServedNode, encoding: 
     done = shell(node, "$ctl fs ls", **encoding)
     assert (done.returncode, done.stderr) == (0, "")
     assert "gr" in done.stdout
-
-
-def test_search_with_broken_pipe(node: ServedNode):
-    """A reader that exits early (`| head`) is not an error."""
-    with Client(node.path) as client:
-        client.put("a", b"x")
-    done = shell(node, "$ctl fs grep x | true; echo ${PIPESTATUS[0]}")
-    assert (done.stdout, done.stderr) == ("0\n", "")
 
 
 @pytest.mark.parametrize(

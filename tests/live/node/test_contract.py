@@ -148,12 +148,6 @@ ENTRY = {
 }
 LISTING = {"path": STR, "revision": INT, "entries": [ENTRY]}
 FILE = {"path": STR, "revision": INT, "size": INT, "mtime": FLOAT, "encoding": Word("utf-8|base64"), "data": STR}
-FOUND = {
-    "path": STR,
-    "files": [
-        {"path": STR, "revision": INT, "binary": BOOL, "count": INT, "lines": [{"number": INT, "text": STR}]},
-    ],
-}
 DISCARDED = {"discarded": [{"time": FLOAT, "id": STR, "revisions": [INT], "entries": INT, "file": STR}]}
 SIGNALLED = {"nodes": [{"id": INT, "pid": Maybe(INT), "time": FLOAT}]}
 LAB = {
@@ -305,8 +299,6 @@ def test_file_commands(cluster: Cluster) -> None:
     assert is_sorted_by(everything["entries"], "path")
     assert {"contract", "contract/a"} <= {row["path"] for row in everything["entries"]}
     assert run_command(cluster, "fs ls --prefix contract/b", LISTING)["entries"] == [entry]
-    found = run_command(cluster, "fs grep ^hel contract", FOUND)["files"]
-    assert [(file["path"], file["revision"]) for file in found] == [("contract/b", first["revision"])]
     assert run_command(cluster, "fs mkdir contract/x/y -p", CHANGED)["path"] == "contract/x/y"
     assert run_command(cluster, "fs mv contract/b contract/c", CHANGED)["path"] in ("contract/b", "contract/c")
     assert run_command(cluster, "fs rm contract -r", CHANGED)["path"] == "contract"

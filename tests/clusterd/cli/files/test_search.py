@@ -1,4 +1,4 @@
-"""Tests of `fs ls --prefix`, and of the order in which `fs grep` walks through the tree."""
+"""Tests of `fs ls --prefix`."""
 
 from __future__ import annotations
 
@@ -21,33 +21,6 @@ def fill(node: ServedNode, *paths: str) -> None:
 
 def paths(answer: Any) -> list[str]:
     return [entry["path"] for entry in answer["entries"]]
-
-
-def test_directory_precedes_its_contents(ctl: Ctl, node: ServedNode):
-    """The order is that of grep -r, although `a-b` sorts before `a/x`."""
-    fill(node, "a/", "a-b", "a/x", "a/y/", "a/y/z", "b/")
-    assert ctl("fs", "grep", "-l", "1").out.splitlines() == ["a/x", "a/y/z", "a-b"]
-
-
-def test_directory_removed_during_output_is_skipped(ctl: Ctl, node: ServedNode):
-    """A directory that is removed during the search is skipped."""
-    fill(node, "a/", "b/", "b/c")
-    listed = node.backend.files.ls
-
-    def ls(path: str, *rest: Any) -> Any:
-        if path == "a":
-            node.backend._entry("gone")
-        return listed(path, *rest)
-
-    node.backend.files.ls = ls  # type: ignore[method-assign]
-    assert ctl("fs", "grep", "-l", "1").out == "b/c\n"
-
-
-def test_directory_with_many_pages(ctl: Ctl, node: ServedNode):
-    """Pages have 1000 entries."""
-    names = [f"d/{number:04d}" for number in range(1200)]
-    fill(node, "d/", *names)
-    assert ctl("fs", "grep", "-l", "1", "d").out.splitlines() == names
 
 
 @pytest.mark.parametrize(
