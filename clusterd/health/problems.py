@@ -46,14 +46,6 @@ _MAX_SETTINGS = 10
 _MAX_ONSETS, _MAX_KIND = 40, 40
 _RENAMING = re.compile(r"(?P<old>\w[\w.-]{0,254})\n(?P<new>\S+)\n", re.ASCII)
 _ORDER = ("quorum", "duplicates", "disk space", "links", "in force", "configuration", "certificates", "versions")
-_CODES_OF_CHECKS = {
-    "certificates": "certificate_renewal_failed",
-    "disk space": "disk_space_low",
-    "duplicates": "node_cloned",
-    "firewall": "link_filtered",
-    "programs": "foreign_join",
-}
-"""The codes for the reports of version 0.3, which has only one problem for each of these checks."""
 _FIXED_BY_CHANGES = (
     *("arbiter_refuses", "certificate_renewal_failed", "config_warning", "foreign_join", "stalls", "token_too_short"),
     *("own_certificate_expired", "own_certificate_expires", "own_certificate_unusable", "rename_unfinished"),
@@ -138,7 +130,7 @@ def _read_problem(found: Mapping[str, object]) -> Problem:
         node if isinstance(node, int) else None,
         str(found["text"]),
         None if fix is None else str(fix),
-        code=str(found.get("code") or _CODES_OF_CHECKS.get(str(found["check"]), OTHER_PROBLEM)),
+        code=str(found.get("code") or OTHER_PROBLEM),
         since=_read_time(found.get("since")),
     )
     if "cause" in found:

@@ -78,9 +78,8 @@ def become_qemu() -> NoReturn:
     os.closerange(3, above)
     for descriptor, number in zip(parked, numbers, strict=True):
         os.dup2(descriptor, number)
-    if "limits" in launch:  # during an update, the service may still be of version 0.3.0
-        relay_output([2, *filter(None, [launch["console"]])], launch["lock"])
-        _restrict(launch["limits"])
+    relay_output([2, *filter(None, [launch["console"]])], launch["lock"])
+    _restrict(launch["limits"])
     if launch.get("tpm"):
         start_tpm(*launch["tpm"])
     os.dup2(2, 1)  # instead of the journal

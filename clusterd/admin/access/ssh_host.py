@@ -82,11 +82,6 @@ def create_root_key() -> None:
         raise Failed(f"cannot create a key for root: {(done.stderr or done.stdout).strip()}")
 
 
-def find_old_links() -> list[Path]:
-    """Return the SSH files that are symbolic links into the tree. Version 0.3 created such links. Raises OSError."""
-    return [path for source, path in ssh_copies.list_copies().items() if _is_link(path, source)]
-
-
 def _is_link(path: Path, source: str) -> bool:
     return path.is_symlink() and path.readlink() == MOUNT / source
 
@@ -110,10 +105,10 @@ def copy_keys(
     changes, new = {}, []
     mine = {KNOWN_HOSTS: own.host_keys, AUTHORIZED_KEYS: (own.root_key,)} if own else {}
     for source, path in ssh_copies.list_copies().items():
-        if _is_link(path.with_name(path.name.removesuffix("2")), source) and not _is_link(path, source):
+        if _is_link(path.with_name(path.name.removesuffix("2")), source):
             continue  # Proxmox VE has linked the main file
         copied, wanted = ssh_copies.read_copy(source), ssh_copies.plain_keys(source, texts.get(source, ""))
-        if copied is None and os.path.lexists(path) and not _is_link(path, source):
+        if copied is None and os.path.lexists(path):
             raise Failed(f"{path} already exists", f"add its lines to {path.name.removesuffix('2')}, then delete it")
         if copied != wanted:
             changes[source] = wanted

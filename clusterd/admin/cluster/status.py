@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from clusterd.client import ClientError
-from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.host.extensions import load_all
 
 if TYPE_CHECKING:
@@ -18,7 +17,7 @@ if TYPE_CHECKING:
 
 def full_status(client: Client) -> Status:
     """Return the daemon's status, with the problems of all extensions that this user may see."""
-    status = _with_codes(client.status())
+    status = client.status()
     for source in load_all("problems").values():
         with suppress(ClientError):
             if values := client.values(source.key)["values"]:
@@ -30,7 +29,7 @@ def full_status(client: Client) -> Status:
 
 async def read_full_status(client: AsyncClient) -> Status:
     """Return the same status as `full_status`, using an asynchronous client."""
-    status = _with_codes(await client.status())
+    status = await client.status()
     for source in load_all("problems").values():
         with suppress(ClientError):
             if values := (await client.values(source.key))["values"]:
@@ -42,14 +41,6 @@ async def read_full_status(client: AsyncClient) -> Status:
 
 def _texts(vmlist: str, files: Iterable[FileData]) -> dict[str, str]:
     return {".vmlist": vmlist} | {one["path"]: one["data"].decode(errors="replace") for one in files}
-
-
-def _with_codes(status: Status) -> Status:
-    """Add a default code and start time to each problem, because a daemon of version 0.3 reports neither."""
-    for one in status.get("problems", ()):
-        one.setdefault("code", OTHER_PROBLEM)
-        one.setdefault("since", status["time"])
-    return status
 
 
 def _add_problems(status: Status, found: list[Problem]) -> None:

@@ -72,10 +72,8 @@ def _has_authority(path: Path, authority: bytes, cluster: str) -> bool:
 def _check(client: Client, is_lab: bool) -> Result:
     import datetime as dt
 
-    from clusterd.auth.certificates import RENEW_DAYS, days_left, is_from_future, is_signed_by, names_of
-    from clusterd.host.own_certificate import covers
+    from clusterd.auth.certificates import RENEW_DAYS, days_left, is_from_future, is_signed_by
     from clusterd.jobs.certificate_renewal import read_certificates
-    from clusterd.paths import own_certificate_path
 
     found, _ = read_certificates(client)
     if found.authority is None and is_lab:
@@ -103,14 +101,4 @@ def _check(client: Client, is_lab: bool) -> Result:
     if ends[first] < RENEW_DAYS / 2:  # the daemons should have renewed it long ago
         when = f"expires in {ends[first]:.0f} days" if ends[first] else "has expired"
         return problem(f"the certificate of {first} {when}", _RENEW)
-    text = f"valid for at least {ends[first]:.0f} days, renewed automatically"
-    own = client.files([own_certificate_path(found.me)])["files"]
-    names = {name.lower() for file in own for name in names_of(file["data"])}
-    both = names_of(found.pairs[found.me].certificate)
-    if taken := sorted(name for name in both if _is_host_name(name) and covers(names, name)):  # version 0.3 ignored it
-        text += f"; {taken[0]} has its own certificate, so programs that use this name must drop --cacert or ca_file"
-    return ok(text)
-
-
-def _is_host_name(name: str) -> bool:
-    return ":" not in name and not name.replace(".", "").isdigit()
+    return ok(f"valid for at least {ends[first]:.0f} days, renewed automatically")

@@ -94,7 +94,7 @@ def versions(facts: NodeFacts) -> Result:
     ]
     if unknown:
         text = f"no version reported yet by {printable(', '.join(unknown))}"
-        return skipped(text, "Try again in 30 seconds; older versions never report it")
+        return skipped(text, "Try again in 30 seconds")
     return ok(f"{facts.status['node']['version']}" + (f" on all {len(online)} online nodes" if len(online) > 1 else ""))
 
 

@@ -14,13 +14,10 @@ from clusterd.admin.doctor import (
     daemon,
     disk,
     network,
-    password,
     services,
-    ssh,
 )
 from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.admin.doctor.result import Passed, Result, problem
-from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.host import extensions
 
 if TYPE_CHECKING:
@@ -40,8 +37,6 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("keys", configuration.keys),
     ("certificates", certificates.certificates),
     ("trust store", certificates.trust_store),
-    ("password", password.join_password),
-    ("root keys", ssh.root_keys),
     ("host name", configuration.host_name),
     ("addresses", configuration.addresses),
     ("duplicates", network.duplicates),
@@ -87,8 +82,8 @@ def to_row(name: str, found: Result) -> dict[str, Any]:
         "state": "problem" if found["severity"] == "error" else "warning",
         "message": found["text"],
         "advice": found["fix"] or None,
-        "code": found.get("code", OTHER_PROBLEM) or f"doctor_{name.replace(' ', '_')}",
-        "since": found.get("since") or None,
+        "code": found["code"] or f"doctor_{name.replace(' ', '_')}",
+        "since": found["since"] or None,
         "skipped": None,
     }
 

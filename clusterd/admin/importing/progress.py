@@ -52,11 +52,8 @@ def read(paths: NodePaths) -> Progress | None:
 
 def write(paths: NodePaths, progress: Progress) -> None:
     """Write the changeover's progress durably to disk. Raises OSError."""
-    fields = asdict(progress)
-    if progress.finished or not progress.unmanaged:  # version 0.3.0 refuses this field
-        del fields["unmanaged"]
     with paths.owner_rights():
-        spare_files.write_both(paths.state / NAME, json.dumps(fields).encode())
+        spare_files.write_both(paths.state / NAME, json.dumps(asdict(progress)).encode())
 
 
 def describe_incomplete(target: Stack) -> str:

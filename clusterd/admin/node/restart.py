@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from cfs.tree.locks import LOCK_DIRECTORY, LOCK_TIMEOUT
 from clusterd.admin.processes import service
 from clusterd.admin.shared.active_config import load_active_config
-from clusterd.client import Client, ClientError, Conflict, Failed, LimitExceeded, NoQuorum, Timeout, UsageError
+from clusterd.client import Client, ClientError, Conflict, Failed, LimitExceeded, NoQuorum, Timeout
 from clusterd.health.may_fail import describe_obstacle
 from clusterd.health.verdict import cluster_state
 from clusterd.host import disk_probe, extensions
@@ -70,10 +70,7 @@ def _is_writable(client: Client) -> bool:
 
 def _check_dlm(client: Client) -> None:
     """Raise Conflict if dlm_controld is connected. It would exit and abandon its locks, so the node would be fenced."""
-    try:
-        connected = client.programs()["connected"]
-    except UsageError:  # a daemon of version 0.2.0 does not serve such programs
-        return
+    connected = client.programs()["connected"]
     if any(program["group"] == _DLM_GROUP for program in connected):
         raise Conflict(
             "dlm_controld does not survive a restart of clusterd, and this node would be fenced; nothing was changed",

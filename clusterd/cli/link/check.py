@@ -117,7 +117,7 @@ def _print_command(ui: Terminal, code: str, seconds: float, listening: Listening
     """Print the command to run on the other host, and the code to enter there."""
     addresses = " ".join(listening.addresses) or "ADDR"
     if ui.json:
-        line = f"clusterctl check-network {addresses}"  # a script may run it on a host with version 0.3
+        line = f"clusterctl link check {addresses}"
         ui.print_json({"code": code, "command": line, "addresses": listening.addresses, "seconds": seconds})
         return
     duration = f"{seconds / 60:g} minutes" if seconds >= 120 and seconds % 60 == 0 else f"{seconds:g} s"

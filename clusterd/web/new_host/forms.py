@@ -38,7 +38,7 @@ def find_invitation(text: str) -> Invitation:
     others = [word for word in words if word.upper() != token]
     if info := next((word for word in others if _is_join_info(word)), ""):
         return Invitation(info, token)
-    for verb in ("join", "add"):  # the command that `node invite` prints; version 0.3 prints `add`
+    for verb in ("join", "add"):  # the command that `node invite` prints, or that of pvecm
         if verb in others[:-1]:
             return Invitation(others[others.index(verb) + 1], token)
     return Invitation("".join(others), token)

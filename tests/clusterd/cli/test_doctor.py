@@ -7,20 +7,16 @@ import os
 import socket
 import threading
 import time
-from contextlib import nullcontext
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
-from clusterd.admin.doctor import arbiter, certificates, configuration, daemon, disk, network, password, run, services
+from clusterd.admin.doctor import arbiter, certificates, configuration, daemon, disk, network, run, services
 from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.admin.doctor.run import CHECKS
 from clusterd.admin.processes import service
-from clusterd.auth.password import password_file
 from clusterd.cli.terminal import Terminal
-from clusterd.client import NotFound
 from clusterd.config import authkey
 from clusterd.host import disk_probe, sockets
 from clusterd.jobs import certificate_renewal
@@ -447,23 +443,3 @@ def test_web_service(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     assert found((7, "python"), user=995) == ("ok", "listens on TCP port 8006")
     assert found((7, "python"), user=0) == ("warning", "runs as root")
     assert found((7, "nginx")) == ("warning", "nginx uses TCP port 8006: hosts cannot join through this node")
-
-
-def test_password_of_an_older_version(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
-    """Older versions accepted weak passwords, which still work."""
-    file = password_file("correct horse")
-    facts = patient(tmp_path)
-
-    def finding(data: bytes | None) -> tuple[str | None, str]:
-        def cat(_: str) -> Any:
-            if data is None:
-                raise NotFound("priv/join-password: no such entry")
-            return {"data": data}
-
-        monkeypatch.setattr(facts, "client", lambda: nullcontext(SimpleNamespace(cat=cat)))
-        return state_and_message(password.join_password(facts))
-
-    older = "the password for adding nodes was set by an older version, which accepted weak ones"
-    assert finding(file) == ("ok", "the password for adding nodes is not easy to guess")
-    assert finding(file.replace(b"checked", b"unknown")) == ("warning", older)
-    assert finding(None) == ("ok", "none; adding a node requires a one-time token")

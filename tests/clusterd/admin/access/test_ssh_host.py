@@ -81,17 +81,16 @@ def test_a_host_without_an_ssh_server_is_refused(root: Path):
 
 
 def test_a_key_in_the_tree_counts_only_after_root_has_confirmed_it(root: Path):
-    """The link of version 0.3 is replaced, and each key is shown once."""
+    """Each key is shown once."""
     (root / ".ssh").mkdir()
-    (copy := root / ".ssh/authorized_keys2").symlink_to("/etc/pve/priv/authorized_keys")
-    assert ssh_host.find_old_links() == [copy]
+    copy = root / ".ssh/authorized_keys2"
     shown, texts = [], {AUTHORIZED_KEYS: f"{KEY} anna\x1b[2K\n"}
     for _ in range(2):
         ssh_host.copy_keys(texts, None, shown.extend)
     assert shown == ["SHA256:kmYcvdi2GkPeWxB6XLjrZB8JHsy2Hm8luHMFp9GMvqk  login anna__2K"]
     with pytest.raises(Failed, match="not confirmed"):
         ssh_host.copy_keys({AUTHORIZED_KEYS: f"{KEY}\n{OTHER}\n"}, None, refuse)
-    assert (copy.read_text(), ssh_host.find_old_links()) == (f"{ssh_copies.HEADER}{KEY} anna__2K\n", [])
+    assert copy.read_text() == f"{ssh_copies.HEADER}{KEY} anna__2K\n"
 
 
 @pytest.mark.parametrize(

@@ -57,7 +57,7 @@ def test_time_of_another_member(other: float, expected: float):
     assert times(onsets, 1002.0, problem("a")) == [expected]
 
 
-@pytest.mark.parametrize("check, code", [("disk space", "disk_space_low"), ("arbiter", OTHER_PROBLEM)])
+@pytest.mark.parametrize("check, code", [("arbiter", OTHER_PROBLEM)])
 @pytest.mark.parametrize("since", ["", ',"since":NaN', ',"since":1e300', ',"since":"x"'])
 def test_report_without_code_or_usable_time(check: str, code: str, since: str):
     old = f'{{"severity":"warning","node":2,"text":"t","fix":null,"check":"{check}"{since}}}'
