@@ -1,11 +1,13 @@
 """Compiles Python sources to machine code with mypyc, several files in parallel.
 
-The sources are copied. Those to be compiled are rewritten (rewrite.py) and get a library beside them, which
-Python prefers. Everything else in the copy stays Python. A process started in the copy loads all modules from there.
+The sources are copied. Those to be compiled get a library beside them, which Python prefers. It is made from a
+rewritten text (rewrite.py). Everything else in the copy stays Python. A process started in the copy loads all modules
+from there.
 """
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import os
 import shutil
@@ -20,7 +22,8 @@ from pathlib import Path
 from typing import Any
 
 from compile.constants import find_differences
-from compile.rewrite import ReplacedMethods, rewrite_source
+from compile.lines import map_lines, restore_lines
+from compile.rewrite import ReplacedMethods, rewrite_tree
 
 FLAGS = ("-O1", "-fPIC", "-fvisibility=hidden", "-fwrapv", "-DNDEBUG", "-w")
 """-O2 takes twice as long to compile, and is no faster. -Os is smaller, but slower. Hidden symbols need no tables."""
@@ -38,7 +41,7 @@ def compile_copy(
     """Copy `files` from `root` to `folder`, and compile those that are in `compiled`.
 
     files, compiled: names relative to `root`.
-    tapped:          see `rewrite_source`.
+    tapped:          see `rewrite_source` (rewrite.py).
     Raises SystemExit if mypyc or the C compiler reports an error, or if a compiled constant differs from its source.
     The files created so far are kept.
     """
@@ -58,16 +61,24 @@ def translate(
 
     Return the libraries with their sources (setuptools.Extension). Changes the working directory to `folder`.
     """
-    for name in files:
-        text = (root / name).read_text()
+    sources, lines = {name: (root / name).read_text() for name in files}, {}
+    for name, text in sources.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(rewrite_source(text, tapped) if name in compiled else text)
+        written = text
+        if name in compiled:
+            written = ast.unparse(tree := rewrite_tree(text, tapped)) + "\n"
+            lines[name] = map_lines(tree, written)
+        (folder / name).write_text(written)
     (folder / "mypy.ini").write_text(SETTINGS)
     os.chdir(folder)
     with contextlib.redirect_stdout(sys.stderr):
         # Imported by name, so that the project's type check does not include mypyc's sources.
         mypycify = import_module("mypyc.build").mypycify
         made: list[Any] = mypycify(["--config-file=mypy.ini", *sorted(compiled)], multi_file=True, target_dir="build")
+    for name in lines:
+        Path(name).write_text(sources[name])
+    for path in {Path(source) for extension in made for source in extension.sources}:
+        path.write_text(restore_lines(path.read_text(), lines))
     return made
 
 

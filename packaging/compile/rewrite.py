@@ -12,7 +12,7 @@ Six changes, none of which would help pure Python:
 * A method that is replaced on an object (`tapped`, used by the simulator) calls an attribute that can be set, because
   the methods of a compiled object cannot be replaced.
 
-Comments are lost and line numbers change. Use pure Python to debug or trace a run.
+Only the compiler sees the result. A compiled copy has the original sources, and their line numbers (lines.py).
 """
 
 from __future__ import annotations
@@ -42,6 +42,11 @@ def rewrite_source(text: str, tapped: ReplacedMethods | None = None) -> str:
 
     tapped: class -> methods that are replaced on objects; "" -> constants that are changed.
     """
+    return ast.unparse(rewrite_tree(text, tapped)) + "\n"
+
+
+def rewrite_tree(text: str, tapped: ReplacedMethods | None = None) -> ast.Module:
+    """Return the same as a syntax tree, whose statements have the line numbers of `text`."""
     tree = ast.parse(text)
     hoist_lookups(tree)
     assigned = _assigned(tree)
@@ -52,7 +57,7 @@ def rewrite_source(text: str, tapped: ReplacedMethods | None = None) -> str:
     tree.body = [made for node in tree.body for made in _statement(node, assigned, tapped or {})]
     at = next((at for at, node in enumerate(tree.body, 1) if _is_future(node)), 0)
     tree.body.insert(at, ast.parse("from typing import Any, Final, final").body[0])
-    return ast.unparse(ast.fix_missing_locations(tree)) + "\n"
+    return ast.fix_missing_locations(tree)
 
 
 def _members(union: ast.expr) -> list[ast.expr]:
