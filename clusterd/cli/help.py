@@ -35,6 +35,22 @@ _OVERVIEW = (
     ("version", "Print the version"),
 )
 """The lines of `clusterctl --help`. They are written here, so that the page appears without importing any command."""
+_HEADINGS = {
+    "status": "See the state",
+    "create": "Form a cluster",
+    "backup": "Emergencies",
+    "web": "This host",
+    "node": "Nodes",
+    "link": "Links",
+    "arbiter": "The arbiter",
+    "config": "Configuration",
+    "fs": "Files, locks and values",
+    "user": "Access to the web interface",
+    "update": "Reports",
+    "lab": "A test cluster on this host",
+    "guest": "Virtual machines",
+}
+"""The first command of each section of `help all` -> its heading. The commands are in the order of root.py."""
 _EXIT_STATUS = (
     "Exit status: 0 success, 1 failure, 2 usage or configuration error, 3 no daemon, 4 no quorum, 5 outcome unknown, "
     "6 conflict, 7 not found, 8 denied, 9 limit exceeded, 124 timeout"
@@ -84,13 +100,17 @@ def page(shown: click.Command) -> str:
 
 
 def _all_commands() -> str:
-    rows: list[tuple[str, str]] = []
+    sections: list[tuple[str, list[tuple[str, str]]]] = []
     for word in ROOT.all_members():
+        if word in _HEADINGS:
+            sections.append((_HEADINGS[word], []))
         with suppress(ModuleNotFoundError):  # a host that only has the arbiter lacks the libraries of a node
             if found := ROOT.find(word):
-                rows += [(one.words, _summary(one)) for one in (found.walk() if isinstance(found, Group) else [found])]
-    options = parameters(Command(None).get_params(click.Context(ROOT)))
-    return _join(_bold(SYNOPSIS), _table(rows), _table(options), _wrap(_EXIT_STATUS))
+                commands = found.walk() if isinstance(found, Group) else [found]
+                sections[-1][1].extend([(one.words, _summary(one)) for one in commands])
+    sections.append(("Global options", parameters(Command(None).get_params(click.Context(ROOT)))))
+    tables = (f"{_bold(f'{heading}:')}\n{_table(rows)}" for heading, rows in sections if rows)
+    return _join(_bold(SYNOPSIS), *tables, _wrap(_EXIT_STATUS))
 
 
 def with_arguments(shown: Command) -> str:

@@ -83,7 +83,7 @@ def _no_command(context: click.Context, group: Group, word: str | None, rest: li
             option.callback(context, option, True)
     typed = _typed(context)
     if word is not None:
-        return _problem(context, f"unknown command: {f'{typed} {word}'.lstrip()}{_suggest_command(group, word)}")
+        return _problem(context, f"unknown command: {f'{typed} {word}'.lstrip()}{_suggest_command(group, word, rest)}")
     if rest:
         flags = [flag for one in (*group.get_params(context), HELP, VERSION) for flag in one.opts]
         name = rest[0].partition("=")[0]
@@ -95,17 +95,24 @@ def _no_command(context: click.Context, group: Group, word: str | None, rest: li
     return problem
 
 
-def _suggest_command(group: Group, word: str) -> str:
-    """Return a "did you mean" suffix for an unknown command, or "". An alias is shown by its current name."""
+def _suggest_command(group: Group, word: str, rest: list[str]) -> str:
+    """Return a "did you mean" suffix with a whole command, or "". An alias is shown by its current name."""
+    from clusterd.cli.suggestions import suggest
+
     current = {alias: words for alias, words in group.aliases.items() if ":" not in words}
-    return _suggestion(word, [*group.all_members(), *current], current)
+    if (near := suggest(word, [*group.all_members(), *current])) is None:
+        return ""
+    near = current.get(near, near)
+    if rest and isinstance(below := group.members.get(near) or group.find(near), Group):
+        near += f" {rest[0] if rest[0] in below.members else suggest(rest[0], below.members) or ''}"
+    return f" (did you mean {f'{group.words} {near}'.strip()}?)"
 
 
-def _suggestion(word: str, known: Iterable[str], current: dict[str, str] | None = None) -> str:
+def _suggestion(word: str, known: Iterable[str]) -> str:
     from clusterd.cli.suggestions import suggest
 
     near = suggest(word, known)
-    return f" (did you mean {(current or {}).get(near, near)}?)" if near else ""
+    return f" (did you mean {near}?)" if near else ""
 
 
 def _typed(context: click.Context) -> str:

@@ -13,6 +13,7 @@ from clusterd.cli.help import page
 from clusterd.cli.main import main
 from clusterd.cli.parse import UsageProblem, parse
 from clusterd.cli.root import ROOT
+from tests.clusterd.cli.conftest import Ctl
 
 WORDS_OF_0_3 = """
     status; quorum; wait-quorum; nodes; links; update status; events; check-network; doctor; explain quorum;
@@ -78,7 +79,7 @@ def test_every_word_of_the_previous_version_works():
         ("", "missing command"),
         ("fs", "fs: missing command"),
         ("stauts", "unknown command: stauts (did you mean status?)"),
-        ("fs pit a", "unknown command: fs pit (did you mean put?)"),
+        ("fs pit a", "unknown command: fs pit (did you mean fs put?)"),
         ("status --jsn", "unknown option: --jsn (did you mean --json?)"),
         ("remove n1", "unknown command: remove (did you mean node remove?)"),
         ("enroll 10.0.0.1", "unknown command: enroll (did you mean join?)"),
@@ -87,8 +88,8 @@ def test_every_word_of_the_previous_version_works():
         ("list", "unknown command: list (did you mean node list?)"),
         ("revert", "unknown command: revert (did you mean config undo?)"),
         ("rotate", "unknown command: rotate (did you mean key?)"),
-        ("fs delete a", "unknown command: fs delete (did you mean rm?)"),
-        ("link del 1", "unknown command: link del (did you mean remove?)"),
+        ("fs delete a", "unknown command: fs delete (did you mean fs rm?)"),
+        ("link del 1", "unknown command: link del (did you mean link remove?)"),
         ("add a --tokn", "unknown option: --tokn (did you mean --token-file?)"),
         ("fs ls -Rx a", "unknown option: -x"),
         ("add a --token secret", "--token is refused, because all users of this host can read command lines"),
@@ -191,3 +192,25 @@ def test_commands_can_share_an_argument_with_the_click_of_debian_12(monkeypatch:
     shared = argument("node", "name of a node")
     for function in (lambda: None, lambda: None):
         assert [one.help for one in shared(function).__click_params__] == ["name of a node"]
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [
+        ("node add hp4", "node invite"),
+        ("guest move 100 hp2", "guest migrate"),
+        ("guest remove 100", "guest destroy"),
+        ("vm list", "guest list"),
+        ("vm move", "guest migrate"),
+        ("token create x", "api-token create"),
+        ("user create anna", "user add"),
+    ],
+)
+def test_a_near_miss_gets_the_whole_command(ctl: Ctl, line: str, meant: str):
+    run = ctl(*line.split())
+    assert run.status == 2 and f"(did you mean {meant}?)" in run.err
+
+
+def test_every_command_stands_under_a_fitting_heading(ctl: Ctl):
+    sections = {part.partition(":\n")[0]: part for part in ctl("help", "all").out.split("\n\n")}
+    assert "  node remove " in sections["Nodes"] and "  storage list " in sections["Virtual machines"]
