@@ -1,11 +1,25 @@
-"""Tracks when the members of a ring configuration may accept writes, and how far their log is committed.
+"""Decides when the members of a ring configuration may accept writes, and how far their log is committed.
 
-A configuration that accepts writes is called an *open primary*. Its state changes only through totally ordered
-messages, so it is the same on all members at the same position in the order. The only exception is the members'
-reported disk progress. docs/internals/store-protocol.md specifies the rules.
+**The commit rule.** Index i is committed once the *required set* has it on disk, and i is not below the first record of
+this epoch. Earlier records are committed only together with that one, because a later leader could still replace them.
+The leader election (leader_choice.py) fixes one of three modes until the configuration ends:
 
-ready:  the members that have sent a READY message and have not revoked it with a LOST message.
-opened: True from the moment enough members are ready until the configuration ends.
+    mode       the good stores have                required set
+    majority   more than half of the votes         any data majority; of two voters that are both present, both
+    witnessed  half of them, and an arbiter        all holders; the arbiter's record names them to every later ring
+    narrow     fewer, although there is a quorum   all ready members; a later majority may overrule these writes
+
+While a new voter set is *pending* at index p, an index from p on needs a data majority of both sets.
+
+good:     a store that counts toward a data majority, because it has lost nothing that it has acknowledged.
+half:     the good stores have exactly half of the votes, so the other voters may have newer writes.
+ready:    a member that has the leader's log, has said so with READY, and has not revoked that with LOST.
+opened:   true from the moment at which enough members are ready. The configuration is then an *open primary*.
+holders:  the members that were ready at that moment.
+claim:    the highest index that a member reports to have on disk.
+
+Only ordered messages change this state, except for the claims. So it is the same on all members at the same position in
+the order. docs/internals/store-protocol.md has the proofs.
 """
 
 from __future__ import annotations
@@ -279,5 +293,6 @@ class Primary:
             index = majority_index(self.claims, active, self.members)
             if pending is not None and index >= pending[0]:
                 both = majority_index(self.claims, pending[1], self.members)
-                index = both if pending[0] <= both < index else index if both >= index else pending[0] - 1
+                # From the pending set's own record on, it must agree. What precedes that record needs only the old set.
+                index = max(min(index, both), pending[0] - 1)
         return index if index >= self.first_index else 0
