@@ -55,7 +55,7 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
         )
     else:
         two = " (two_node)" if electorate.options.two_node and electorate.quorum == 1 else ""
-        sentence = f"{electorate.quorum} of {expected} votes needed{two}, {present} present"
+        sentence = f"{present} of {expected} votes, {electorate.quorum} needed{two}"
     if electorate.rule is Rule.MASTER:
         return f"{sentence}, but the quorum device has chosen this part of the cluster"
     if device_due and not electorate.quorate:
@@ -75,7 +75,7 @@ def refusal_reason(verdict: Verdict) -> str:
     """
     if verdict.quorate or verdict.total < verdict.quorum or verdict.gives_way:
         return verdict.reason
-    return f"{verdict.reason}; {verdict.quorum} of {verdict.expected} votes needed"
+    return f"{verdict.reason}; {verdict.total} of {verdict.expected} votes, {verdict.quorum} needed"
 
 
 def lease_reason(lease: VerdictLease, ring_id: RingId, name_of: Callable[[NodeId], str], now: float) -> str:

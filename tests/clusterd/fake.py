@@ -204,7 +204,7 @@ class FakeBackend(FakeFiles):
             "members": list(self.members),
             "votes": {"expected": self.expected, "highest": 3, "total": total, "quorum": self.expected // 2 + 1},
             "flags": ["Quorate"] if self.quorate else [],
-            "reason": f"{self.expected // 2 + 1} of {self.expected} votes needed, {total} present",
+            "reason": f"{total} of {self.expected} votes, {self.expected // 2 + 1} needed",
             "lease_s": 0.4 if self.quorate else 0.0,
         }
 

@@ -82,7 +82,7 @@ class FakeFiles:
             failure, self.fail = self.fail, None
             raise failure if isinstance(failure, Exception) else failure(operation_id)
         if not self.quorate:
-            raise NoQuorum("2 of 3 votes needed, 1 present")
+            raise NoQuorum("1 of 3 votes, 2 needed")
 
     def start_put(self, path: str, data: bytes, if_revision: int | None, operation_id: str) -> Any:
         return self.put(path, data, if_revision, operation_id)
@@ -158,7 +158,7 @@ class FakeFiles:
             "history": str(self.tree_number),
             "digest": "",
             "writable": self.quorate,
-            "reason": "" if self.quorate else "2 of 3 votes needed, 1 present",
+            "reason": "" if self.quorate else "1 of 3 votes, 2 needed",
             "level": 2,
             "limits": limits,
         }

@@ -36,7 +36,7 @@ def test_device_vote_is_for_one_ring() -> None:
     old = world.last(1).ring_id
     world.ring(1)
     assert not world.quorate(1)
-    assert world.last(1).reason == "2 of 3 votes needed, 1 present; the quorum device has not voted in this ring yet"
+    assert world.last(1).reason == "1 of 3 votes, 2 needed; the quorum device has not voted in this ring yet"
     with pytest.raises(Refused):
         world.nodes[1].set_device(registered=True, alive=True, cast=True, name="net", ring_id=old, now=world.now)
     cast(world, 1, True)
@@ -117,10 +117,7 @@ def test_master_wins() -> None:
     world.ring(1)
     cast(world, 1, True, master=True)
     assert world.quorate(1)
-    assert (
-        world.last(1).reason
-        == "3 of 5 votes needed, 2 present, but the quorum device has chosen this part of the cluster"
-    )
+    assert world.last(1).reason == "2 of 5 votes, 3 needed, but the quorum device has chosen this part of the cluster"
 
 
 def test_a_verdict_that_needs_the_device_needs_all_members() -> None:

@@ -160,8 +160,8 @@ def test_refusal_distinguishes_missing_and_negative_verdicts():
     ring = RingId(100, 1, 7)
     replica.on_configuration(ConfigurationChange(True, ring, (1,), transitional_members=(1,)), cluster.now)
     assert "the cluster membership is changing" in str(replica.write_refusal())
-    replica.set_quorate(False, cluster.now, "2 of 3 votes needed, 1 present")
-    assert str(replica.write_refusal()) == "this node is not quorate: 2 of 3 votes needed, 1 present"
+    replica.set_quorate(False, cluster.now, "1 of 3 votes, 2 needed")
+    assert str(replica.write_refusal()) == "this node is not quorate: 1 of 3 votes, 2 needed"
 
 
 def test_leaving_node_answers_all_writes():

@@ -134,7 +134,7 @@ def test_quorum_exit_status(ctl: Ctl, node: ServedNode):
     run = ctl("quorum", "--json")
     assert run.status == 4
     assert run.json["quorate"] is False
-    assert run.err == "clusterctl: not quorate: 2 of 3 votes needed, 3 present\n"
+    assert run.err == "clusterctl: not quorate: 3 of 3 votes, 2 needed\n"
     assert ctl("status", "--json").status == 0
 
 

@@ -90,7 +90,7 @@ def test_status_without_quorum():
         "Nodes:            1",
         "Quorate:          No",
         "Quorum:           2 Activity blocked",
-        "Reason:           2 of 3 votes needed, 1 present",
+        "Reason:           1 of 3 votes, 2 needed",
         "offline",
         "synced, read-only",
         "Read-only:        this node is not quorate",

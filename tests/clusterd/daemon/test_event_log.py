@@ -86,7 +86,7 @@ class Told:
         """Install a ring of these members, such as hp1=1."""
         members = {int(name.removeprefix("hp")): incarnation for name, incarnation in incarnations.items()}
         self.teller.on_membership(ConfigurationChange(True, RingId(4, 1, 1), tuple(members), incarnations=members))
-        self.verdict(True, f"2 of 3 votes needed, {len(members)} present")
+        self.verdict(True, f"{len(members)} of 3 votes, 2 needed")
 
     def set_paths(self, state: str, *paths: tuple[int, int]) -> None:
         """Change the state of paths, each a peer and a link."""
@@ -138,10 +138,10 @@ def test_a_state_that_has_just_begun_is_not_logged_for_an_earlier_one(reported: 
 def test_a_store_that_only_lacks_quorum_is_not_logged(reported: Told):
     """The loss of quorum has its own line."""
     reported.status("synced")
-    reported.verdict(False, "2 of 3 votes needed, 1 present")
-    reported.status("syncing", "this node is not quorate: 2 of 3 votes needed, 1 present")
+    reported.verdict(False, "1 of 3 votes, 2 needed")
+    reported.status("syncing", "this node is not quorate: 1 of 3 votes, 2 needed")
     reported.time_passes()
-    reported.verdict(True, "2 of 3 votes needed, 2 present")
+    reported.verdict(True, "2 of 3 votes, 2 needed")
     reported.status("synced")
     assert reported.log.said == ["store: synced at revision 5, writable"]
 
@@ -156,10 +156,10 @@ def test_a_state_that_needs_an_administrator_is_logged_at_once(reported: Told, s
 
 def test_each_change_of_the_votes_is_logged(reported: Told):
     """The log shows how close the cluster is to losing quorum, even if the verdict stays the same."""
-    reported.verdict(True, "2 of 3 votes needed, 3 present")
-    reported.verdict(True, "2 of 3 votes needed, 3 present")
-    reported.verdict(True, "2 of 3 votes needed, 2 present")
-    assert reported.log.said == ["still quorate: 2 of 3 votes needed, 2 present"]
+    reported.verdict(True, "3 of 3 votes, 2 needed")
+    reported.verdict(True, "3 of 3 votes, 2 needed")
+    reported.verdict(True, "2 of 3 votes, 2 needed")
+    assert reported.log.said == ["still quorate: 2 of 3 votes, 2 needed"]
     assert [event["type"] for event in reported.events] == ["quorum"]
 
 
@@ -190,9 +190,9 @@ def test_a_reboot_of_another_node_is_four_lines(reported: Told):
     reported.ring(hp1=1, hp2=1, hp3=2)
     reported.time_passes()
     assert reported.log.said == [
-        "membership: hp3 stopped responding; still quorate: 2 of 3 votes needed, 2 present",
+        "membership: hp3 stopped responding; still quorate: 2 of 3 votes, 2 needed",
         "hp3 is unreachable: no response",
-        "membership: hp3 joined; still quorate: 2 of 3 votes needed, 3 present",
+        "membership: hp3 joined; still quorate: 3 of 3 votes, 2 needed",
         "hp3 is reachable again",
     ]
 

@@ -29,7 +29,7 @@ def summary(members: list[int], quorate: bool = True, options: QuorumOptions | N
 def test_not_quorate():
     """The sentence names the nodes that must return, or another cause."""
     assert summary([1], False) == "Not quorate: 1 of 3 votes, 2 needed. One of n2 and n3 must return."
-    assert summary([1, 2, 3], False) == "Not quorate: 2 of 3 votes needed, 3 present."
+    assert summary([1, 2, 3], False) == "Not quorate: 3 of 3 votes, 2 needed."
     assert summary([], False) == "Not quorate: 0 of 3 votes, 2 needed."
 
 

@@ -176,7 +176,7 @@ class InventedCluster(FakeBackend):
                 "hp1",
                 "clusterd/quorum",
                 6,
-                f"quorate: {count // 2 + 1} of {count} votes needed, {count} present",
+                f"quorate: {count} of {count} votes, {count // 2 + 1} needed",
                 "quorum",
                 "root@pam",
             ),

@@ -132,7 +132,7 @@ def test_a_text_is_kept_without_quorum(node: ServedNode):
     address, fields = open_editor(browser, "docs/a")
     node.run_in_loop(lambda: node.backend.set_quorate(False))
     page = submit(browser, address, {**fields, "text": "typed"}).text
-    assert "Not saved" in page and "2 of 3 votes needed" in page and fields_of(page)["text"] == "typed"
+    assert "Not saved" in page and "of 3 votes, 2 needed" in page and fields_of(page)["text"] == "typed"
     assert "disabled" not in page  # this page is not updated live, so the button must work once quorum returns
 
 

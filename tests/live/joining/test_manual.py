@@ -185,7 +185,7 @@ def test_separate_a_node_without_reinstalling(five: list[NamespaceHost]) -> None
     hp4.run_line("echo writable > /etc/pve/alone")
 
     refused = hp5.run_line("pvecm delnode hp4", check=False)
-    assert (refused.returncode, "2 of 2 votes needed, 1 present" in refused.stderr) == (255, True)
+    assert (refused.returncode, "1 of 2 votes, 2 needed" in refused.stderr) == (255, True)
     hp5.run_line("pvecm expected 1")
     assert hp5.run_line("pvecm delnode hp4").stdout == "Killing node 2\n"
     assert member_names(hp5) == ["hp5"]

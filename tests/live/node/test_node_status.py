@@ -68,7 +68,7 @@ def test_the_history_survives_a_power_cut_of_all_nodes(three: Cluster) -> None:
         return [f"{entry['node']} {entry['kind']}: {entry['text']}" for entry in entries]
 
     three.kill(2, 3)
-    lost = "n1 quorum: not quorate: 2 of 3 votes needed, 1 present"
+    lost = "n1 quorum: not quorate: 1 of 3 votes, 2 needed"
     wait_until(lambda: lost in history(1), "the loss of quorum")
     file = three.state_dir(1) / "clusterlog"
     wait_until(lambda: file.exists() and b"not quorate" in file.read_bytes(), "it is on disk")

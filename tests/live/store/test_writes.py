@@ -75,7 +75,7 @@ def test_a_refused_write_reports_the_votes(three: Cluster) -> None:
     cluster = three
     cluster.kill(2, 3)
     wait_until(lambda: cluster.members(1) == [1], "the verdict")
-    with cluster.client(1) as client, pytest.raises(NoQuorum, match="2 of 3 votes needed, 1 present"):
+    with cluster.client(1) as client, pytest.raises(NoQuorum, match="1 of 3 votes, 2 needed"):
         client.put("a", b"")
 
 

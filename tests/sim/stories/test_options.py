@@ -39,7 +39,7 @@ def test_last_man_standing_stops_at_two(story: Story) -> None:
     s.formed()
     s.kill(3)
     s.run(2.5)
-    assert "2 of 2 votes needed, 2 present" in s.verdict(1)
+    assert "2 of 2 votes, 2 needed" in s.verdict(1)
     s.kill(2)
     s.run(2.5)
     assert s.quorate() == set()

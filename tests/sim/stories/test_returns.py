@@ -96,7 +96,7 @@ def test_a_forced_minority_whose_majority_survived(story: Story) -> None:
     s.formed()
     assert s.leader(1) in {2, 3}
     assert (s.visible(kept), s.quarantined(forced)) == ({1, 2, 3}, {1})
-    assert "2 of 3 votes needed, 3 present" in s.verdict(1)
+    assert "3 of 3 votes, 2 needed" in s.verdict(1)
 
 
 def test_a_forced_minority_whose_majority_did_not_survive(story: Story) -> None:

@@ -17,7 +17,7 @@ def test_an_even_split_of_four(story: Story) -> None:
     s.split([1, 2], [3, 4])
     s.run(2.0)
     assert s.quorate() == set()
-    assert "3 of 4 votes needed, 2 present" in s.verdict(1)
+    assert "2 of 4 votes, 3 needed" in s.verdict(1)
     s.refused(1, "x")
     s.refused(4, "x")
     assert s.visible(before) == {1, 2, 3, 4}

@@ -172,7 +172,7 @@ def test_two_nodes_with_expected_votes_tracking(story: Story) -> None:
     s.start(1)
     s.run(2.0)
     assert s.quorate() == set()
-    assert "2 of 2 votes needed, 1 present" in s.verdict(1)
+    assert "1 of 2 votes, 2 needed" in s.verdict(1)
     s.formed(2)
 
 
@@ -187,7 +187,7 @@ def test_two_nodes_that_expect_one_vote(story: Story) -> None:
     s.split([1], [2])
     s.run(2.0)
     assert s.quorate() == set()
-    assert "2 of 2 votes needed, 1 present" in s.verdict(1)
+    assert "1 of 2 votes, 2 needed" in s.verdict(1)
     s.power_off(1, 2)
     s.start(1, 2)
     s.run(2.0)

@@ -39,7 +39,7 @@ def test_three_nodes_survive_one_failure(ctl: Ctl):
     run = ctl("explain", "quorum")
     assert (run.status, run.err) == (0, "")
     lines = run.out.splitlines()
-    assert lines[:2] == ["Quorate: 2 of 3 votes needed, 3 present.", "Quorum would survive the loss of any one node."]
+    assert lines[:2] == ["Quorate: 3 of 3 votes, 2 needed.", "Quorum would survive the loss of any one node."]
     assert "n1                      2       2  stay quorate" in lines
     assert "n2 and n3               1       2  lose quorum" in lines
     assert len([line for line in lines if line.endswith(("quorate", "lose quorum"))]) == 6
@@ -60,7 +60,7 @@ def test_without_quorum_names_missing_nodes(ctl: Ctl, node: ServedNode):
     node.backend.members, node.backend.quorate = [1], False
     run = ctl("explain", "quorum")
     assert run.out.splitlines() == [
-        "Not quorate: 2 of 3 votes needed, 1 present.",
+        "Not quorate: 1 of 3 votes, 2 needed.",
         "To regain quorum, one of n2 and n3 must return.",
         "If the missing nodes are permanently lost, run: clusterctl recover",
     ]
@@ -74,7 +74,7 @@ def test_without_quorum_but_with_all_nodes(ctl: Ctl, node: ServedNode):
     changes."""
     node.backend.quorate = False
     run = ctl("explain", "quorum")
-    assert (run.status, run.out.splitlines()[0]) == (0, "Not quorate: 2 of 3 votes needed, 3 present.")
+    assert (run.status, run.out.splitlines()[0]) == (0, "Not quorate: 3 of 3 votes, 2 needed.")
 
 
 def test_removed_node_is_not_told_to_recover(ctl: Ctl, node: ServedNode):
@@ -89,7 +89,7 @@ def test_removed_node_is_not_told_to_recover(ctl: Ctl, node: ServedNode):
 
     node.backend.status = removed
     assert ctl("explain", "quorum").out.splitlines() == [
-        "Not quorate: 2 of 3 votes needed, 1 present.",
+        "Not quorate: 1 of 3 votes, 2 needed.",
         "n2 removed this node from the cluster, which continues without it.",
         "To use this host again, run `clusterctl leave`, then `clusterctl join`",
     ]

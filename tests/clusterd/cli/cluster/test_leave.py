@@ -104,7 +104,7 @@ def test_removal_requires_quorum(ctl: Ctl, node: ServedNode) -> None:
     `clusterctl recover`."""
     node.backend.members, node.backend.quorate = [1], False
     run = ctl("delnode", "n3", "--yes")
-    assert (run.status, "2 of 3 votes needed, 1 present" in run.err) == (4, True)
+    assert (run.status, "1 of 3 votes, 2 needed" in run.err) == (4, True)
     assert "clusterctl recover" in run.err
 
 

@@ -266,7 +266,7 @@ async def test_a_damaged_count_locks_nobody_out(world: World, count: Any):
 
 async def test_only_the_right_password_learns_that_a_node_has_no_quorum(world: World):
     await world.put(JOIN_PASSWORD, password.password_file("right"))
-    world.cluster.missing = "2 of 3 votes needed, 1 present"
+    world.cluster.missing = "1 of 3 votes, 2 needed"
     with pytest.raises(NotAdmitted, match="wrong password"):
         await world.admission.check("10.0.0.4", "wrong", HP4)
     with pytest.raises(NoQuorum, match="n1 is not quorate"):
@@ -312,8 +312,8 @@ async def test_concurrent_attempts_count_like_sequential_ones(world: World, monk
 
 async def test_a_node_without_quorum_refuses_the_check(world: World):
     """A node without quorum refuses the check. The error contains its name and the missing votes."""
-    world.cluster.missing = "2 of 3 votes needed, 1 present"
-    with pytest.raises(NoQuorum, match="n1 is not quorate and cannot add nodes: 2 of 3 votes needed, 1 present"):
+    world.cluster.missing = "1 of 3 votes, 2 needed"
+    with pytest.raises(NoQuorum, match="n1 is not quorate and cannot add nodes: 1 of 3 votes, 2 needed"):
         await world.admission.check("10.0.0.4", TOKEN, HP4)
 
 
