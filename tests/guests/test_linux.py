@@ -92,7 +92,7 @@ def test_it_moves_while_it_writes_and_keeps_its_connection(site: Site, vmid: int
     site.run("shutdown", vmid)
 
 
-def test_a_trim_does_not_end_replication_and_a_move_sends_only_changes(site: Site, vmid: int) -> None:
+def test_it_is_trimmed_replicated_moved_and_taken(site: Site, vmid: int) -> None:
     site.run("set", vmid, "scsi1=local:64,discard=on")
     with closing(Shell(site, vmid)) as shell:
         whole = site.run("replicate", vmid, "n2", "--every", "1d")["bytes"]
@@ -104,6 +104,16 @@ def test_a_trim_does_not_end_replication_and_a_move_sends_only_changes(site: Sit
                 "the changed blocks of scsi0" in one for one in site.run("migrate", vmid, node, "--online")["steps"]
             )
             shell.check_writer()
+        shell("killall writer; echo kept >/data/mark; sync")
+        site.run("replicate", vmid, "n2")
+        shell("echo lost >/data/mark; sync")
+    site.kill_node(1)
+    site.cluster.wait_ring(2, 3)
+    site.cluster.wait_writable(3)
+    assert site.run("take", vmid, "--from", "n1", "--use-copy", "--yes")["node"] == "n2"
+    site.paths(2).console(vmid).write_bytes(b"")
+    with closing(Shell(site, vmid, 2)) as shell:
+        assert shell("cat /data/mark") == "kept"
 
 
 def test_it_is_backed_up_frozen_and_restored(site: Site, vmid: int) -> None:
