@@ -8,6 +8,7 @@ DATACENTER, STORAGES, REPLICATION_JOBS = "datacenter.cfg", "storage.cfg", "repli
 BACKUP_JOBS, PROXMOX_USERS, RESERVED_IDS = "jobs.cfg", "user.cfg", "reserved-ids"
 PROTECTED_GUESTS, HELD_GUESTS, AWAY_GUESTS = "ha/guests", "ha/held", "ha/away"
 PLACEMENT_RULES, BACKUP_PLANS = "ha/placement", "ha/backups"
+UNPROTECTED_GUESTS = "ha/unprotected"
 MAINTENANCE_WINDOW, STORAGE_SECRETS = "ha/maintenance", "priv/storage"
 LOCKS, LEASES = "priv/lock", "priv/lease"
 """The store enforces rules for these two directories (cfs/tree/locks.py, cfs/tree/leases.py)."""

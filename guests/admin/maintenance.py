@@ -13,9 +13,8 @@ from clusterd.text import format_duration, label_list
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.overview import read_reports
-from guests.config.maintenance import Window
-
-OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: their fencing and their restarts go on"
+from guests.config.maintenance import OTHER_FENCING, Window
+from guests.core.timing import MARGIN
 
 
 class Maintenance(TypedDict):
@@ -45,13 +44,19 @@ async def turn_on(session: Session, seconds: int) -> Maintenance:
         return {"maintenance": False, "until": None, "changed": False, "unconfirmed": []}
     await _write_window(session, window.text, f"maintenance has begun, for {format_duration(seconds)}")
     report(f"automatic restarts of guests are suspended for {format_duration(seconds)}")
+    if protections := await tree.read_protections(cluster):
+        longest = seconds + max(one.patience for one in protections.values()) + MARGIN
+        report.warn(f"the guests of a node that fails meanwhile could be down for {format_duration(longest)}")
     failures = await _update_guards(session, "fences no guest")
     online = {node["name"] for node in (await cluster.nodes())["nodes"] if node["online"]}
     if fencing := [f"{name}: {reason}" for name, reason in failures.items() if name in online]:
         text = f"maintenance is on, but some guests would still be fenced ({'; '.join(fencing)})"
         raise Failed(text, "run the command again when that is resolved, or run `clusterctl maintenance off`")
-    for name in failures:
-        report.warn(f"{name} is offline: its guard may still fence, and its guests are not restarted meanwhile")
+    for node in (one for one in (await cluster.nodes())["nodes"] if one["name"] in failures):
+        guests = label_list("guest", sorted(vmid for vmid, one in protections.items() if one.node == node["id"]))
+        report.warn(
+            f"{node['name']} is offline: its guard may still fence {guests}, and no other node steps in meanwhile"
+        )
     return {"maintenance": True, "until": window.since + seconds, "changed": True, "unconfirmed": list(failures)}
 
 

@@ -8,6 +8,7 @@ from typing import TypedDict, cast
 from clusterd.client import ClientError, Conflict, UsageError
 from clusterd.paths import REPLICATION_JOBS
 from clusterd.text import format_age
+from guests.admin import suspension
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
@@ -61,12 +62,15 @@ async def protect(session: Session, guest: Guest, patience: int, *, dry_run: boo
     patience: seconds without quorum after which the guest's node kills the guest.
     """
     done = await session.ask_owner(guest, "protect", patience=patience, dry_run=dry_run)
+    if not dry_run:
+        await suspension.note(session.cluster, guest.vmid, None)
     session.report(f"guest {guest.vmid} {'can be' if dry_run else 'is'} protected")
     return cast(Protected, {"id": guest.vmid, **done, "dry_run": dry_run})
 
 
 async def unprotect(session: Session, vmid: int) -> Unprotected:
     done = await session.ask_owner(await session.read_guest(vmid), "unprotect")
+    await suspension.note(session.cluster, vmid, None)
     outcome = "is no longer protected" if done["changed"] else "was not protected; nothing was changed"
     session.report(f"guest {vmid} {outcome}")
     return cast(Unprotected, {"id": vmid, **done})

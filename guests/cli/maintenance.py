@@ -7,17 +7,11 @@ import click
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
-from clusterd.text import format_moment, parse_duration
+from clusterd.text import format_moment
 from guests.admin import maintenance
 from guests.admin.session import Session
 from guests.cli.runner import print_result, with_session
-from guests.config.maintenance import MAX_WINDOW
-
-
-def _parse_window(text: str) -> int:
-    if (seconds := parse_duration(text)) > MAX_WINDOW:
-        raise ValueError("expected at most 1d")
-    return int(seconds)
+from guests.config.maintenance import parse_length
 
 
 @command
@@ -25,7 +19,7 @@ def _parse_window(text: str) -> int:
     "--for",
     "seconds",
     metavar="T",
-    type=Value(_parse_window),
+    type=Value(parse_length),
     default="30m",
     help="end after T; default: 30m, at most 1d",
 )

@@ -6,11 +6,13 @@ from typing import TYPE_CHECKING
 
 from clusterd.control.hints import after_quorum
 from clusterd.host.extensions import ProblemSource
-from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.paths import MAINTENANCE_WINDOW, UNPROTECTED_GUESTS
 from clusterd.text import format_moment, is_asleep, label_list
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.maintenance import parse_window
+from guests.config.unprotected import parse_unprotected
+from guests.core.majority import LEAST_VOTES, configured_votes
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -24,14 +26,14 @@ _FIXED_BY_CHANGES = (
 
 
 def list_files(status: Status, vmlist: str) -> list[str]:
-    """Return the paths of the maintenance window, and of the files that show who can take over offline guests."""
+    """Return the files about planned work, and those that show who can take over offline guests."""
     offline = {node["name"] for node in status["nodes"] if not node["online"]}
     paths = [guest_path(node, vmid) for vmid, node in sorted(parse_owners(vmlist).items()) if node in offline]
     if not paths:
-        return [MAINTENANCE_WINDOW]
+        return [MAINTENANCE_WINDOW, UNPROTECTED_GUESTS]
     from guests.cluster.orphans import SHARED_FILES  # too slow to import for every `clusterctl status`
 
-    return [MAINTENANCE_WINDOW, *SHARED_FILES, *paths[:_MAX_EXAMINED]]
+    return [MAINTENANCE_WINDOW, UNPROTECTED_GUESTS, *SHARED_FILES, *paths[:_MAX_EXAMINED]]
 
 
 def find_problems(status: Status, values: list[StatusValue], files: dict[str, str]) -> list[Problem]:
@@ -47,6 +49,11 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
         text = f"maintenance until {end}: protected guests are neither fenced nor restarted"
         fix = after_quorum("clusterctl maintenance off", status)
         found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=window.since), None))
+    waiting = sorted(parse_unprotected(files.get(UNPROTECTED_GUESTS, "")).keys() & owners.keys())
+    if waiting and configured_votes(status) >= LEAST_VOTES:
+        text = f"the protection of {label_list('guest', waiting)} is still suspended, although enough nodes have woken"
+        fix = after_quorum(f"clusterctl node wake {status['node']['name']}", status)
+        found.append(_to_problem(Trouble("warning", text, fix, code="guest_unprotected"), None))
     for node in status["nodes"] if reports else ():
         name = node["name"]
         own = sorted(vmid for vmid, owner in owners.items() if owner == name)

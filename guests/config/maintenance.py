@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from clusterd.text import parse_duration
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
 MAX_WINDOW = 86400
+OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: their fencing and their restarts go on"
 
 
 class Window(NamedTuple):
@@ -23,6 +25,13 @@ class Window(NamedTuple):
     @property
     def text(self) -> str:
         return format_keys(self._asdict())
+
+
+def parse_length(text: str) -> int:
+    """Parse the length of a new window, such as `30m`, into seconds. Raises ValueError."""
+    if (seconds := parse_duration(text)) > MAX_WINDOW:
+        raise ValueError("expected at most 1d")
+    return int(seconds)
 
 
 def parse_window(text: str) -> Window:

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Quorum, Status
 
+LEAST_VOTES = 3
+"""The fewest votes with which guests can be protected."""
 _UNSAFE_OPTIONS = {
     "2Node": "two_node",
     "LastManStanding": "last_man_standing",
@@ -38,8 +40,8 @@ def find_quorum_obstacles(status: Status) -> list[str]:
     """Return the reasons why this cluster's quorum does not allow automatic restarts."""
     votes, flags = configured_votes(status), status["quorum"]["flags"]
     found = [f"quorum.{key} lets a minority continue" for flag, key in _UNSAFE_OPTIONS.items() if flag in flags]
-    if votes < 3:
-        found.append(f"the cluster has {votes} of the 3 votes that it needs: add a node or an arbiter")
+    if votes < LEAST_VOTES:
+        found.append(f"the cluster has {votes} of the {LEAST_VOTES} votes that it needs: add a node or an arbiter")
     elif not has_majority(status["quorum"], votes):
         found.append(f"only {status['quorum']['votes']['total']} of {votes} votes are present")
     return found

@@ -19,6 +19,7 @@ from clusterd.web.dialogs.dialog import Build, Choice, Dialog, Field
 from clusterd.web.formats import plain_time, size
 from guests.cluster import numbers
 from guests.cluster.overview import GuestRow, Overview, read_overview
+from guests.config.maintenance import OTHER_FENCING
 
 if TYPE_CHECKING:
     Describe = Callable[[GuestRow, Overview], Dialog]
@@ -170,6 +171,20 @@ async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
     return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests", unlimited=True)
 
 
+async def _suspend(_: Request, __: AsyncClient, ___: Status) -> Dialog:
+    text = "Protected guests run on without quorum, such as while a switch reboots. None is restarted automatically."
+    length = Field("--for", "For", "Such as 30m or 2h; at most 1d.", value="30m", required=True)
+    facts = ("The guests of a node that fails meanwhile stay down until after that time.", f"{OTHER_FENCING}.")
+    return Dialog(
+        "maintenance on", "Begin maintenance", text, (length,), "Begin", "/guests", previews=False, facts=facts
+    )
+
+
+async def _resume(_: Request, __: AsyncClient, ___: Status) -> Dialog:
+    text = "Protected guests are fenced and restarted again."
+    return Dialog("maintenance off", "End maintenance", text, (), "End", "/guests", previews=False)
+
+
 _ABOUT_GUEST: dict[str, Describe] = {
     "start": partial(_simple, "start", "Start", "It starts on the node that owns it."),
     "shutdown": partial(_simple, "shutdown", "Shut down", "This presses its power button.", needs_quorum=False),
@@ -186,4 +201,6 @@ DIALOGS: Final[dict[str, Build]] = {
     **{f"guest-{word}": _about_guest(describe) for word, describe in _ABOUT_GUEST.items()},
     "guest-create": _create,
     "guest-drain": _drain,
+    "maintenance-on": _suspend,
+    "maintenance-off": _resume,
 }

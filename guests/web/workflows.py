@@ -13,9 +13,10 @@ from clusterd.client import AsyncClient, UsageError
 from clusterd.config.datacenter import LEAST_ID, MAX_ID
 from clusterd.text import format_age, parse_seconds, printable
 from clusterd.web.worker.job import Job
-from guests.admin import create, move, power, standby, summaries
+from guests.admin import create, maintenance, move, power, standby, summaries
 from guests.admin.session import LOG_EVERY, Session
 from guests.config.jobs import schedule_for
+from guests.config.maintenance import parse_length
 from guests.config.options import parse_network
 from guests.config.protection import DEFAULT_PATIENCE, MAX_PATIENCE
 
@@ -149,6 +150,14 @@ async def _replicate(job: Job, session: Session) -> Result:
     return await standby.replicate(session, _read_id(job), job.text("NODE"), schedule, remove=job.has("--remove"))
 
 
+async def _suspend(job: Job, session: Session) -> Result:
+    return await maintenance.turn_on(session, job.parse("--for", parse_length))
+
+
+async def _resume(_: Job, session: Session) -> Result:
+    return await maintenance.turn_off(session)
+
+
 WORKFLOWS: dict[str, Callable[[Job], Result]] = {
     "guest create": partial(_run, _create),
     "guest destroy": partial(_run, _destroy),
@@ -162,5 +171,7 @@ WORKFLOWS: dict[str, Callable[[Job], Result]] = {
     "guest protect": partial(_run, _protect),
     "guest unprotect": partial(_run, _unprotect),
     "guest replicate": partial(_run, _replicate),
+    "maintenance on": partial(_run, _suspend),
+    "maintenance off": partial(_run, _resume),
 }
 """The words of a command -> the function that does the same for a page."""

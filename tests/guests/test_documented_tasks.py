@@ -54,7 +54,7 @@ def test_releasing(site: Site) -> None:
 def test_maintaining_a_node(site: Site) -> None:
     """The guest never misses a count, and is back in the end."""
     vmid = site.start_guest(2)
-    lines = command_lines(example("docs/how-to/maintain-a-node.md", "maintenance"))
+    lines = command_lines(example("docs/how-to/plan-maintenance.md", "node maintenance"))
     on, off = (line.replace("hp", "n").split()[1:] for line in lines)
     assert main(["--socket", site.cluster.lab.socket(1), *on]) == 0
     assert site.qemus(vmid) in ([1], [3])

@@ -69,3 +69,19 @@ def test_a_guest_is_created_with_the_proposed_number_and_destroyed(pages: Pages,
     page.get_by_role("checkbox").check()
     run_dialog(page, "Destroy")
     expect(page.get_by_text("There are no guests.")).to_be_visible()
+
+
+def test_maintenance_begins_and_ends_on_the_pages(pages: Pages, site: Site) -> None:
+    vmid = site.add_guest(2)
+    assert site.cluster.ctl(3, "guest", "start", str(vmid))[0] == 0
+    page = pages.open("/guests", node=3)
+    for word, is_on in (("Begin", True), ("End", False)):
+        page.get_by_role("link", name=f"{word} maintenance").click()
+        assert accessibility_faults(page) == []
+        run_dialog(page, word)
+        assert (site.cluster.ctl(3, "fs", "stat", "ha/maintenance")[0] == 0) == is_on
+    page.goto(pages.address("/nodes/n2", 3))
+    for word, is_home in (("Begin", False), ("End", True)):
+        page.get_by_role("link", name=f"{word} maintenance").click()
+        run_dialog(page, "Apply")
+        assert (site.qemus(vmid) == [2]) == is_home

@@ -60,7 +60,7 @@ def test_a_protected_guest_does_not_notice_the_restart_of_all_services(site: Sit
 
 def test_maintenance_suspends_fencing_until_the_guard_has_confirmed_its_end(site: Site) -> None:
     vmid = start_protected(site)
-    on, off = (line.split()[2:] for line in command_lines(example("docs/how-to/protect-a-guest.md", "maintenance on")))
+    on, off = (line.split()[2:] for line in command_lines(example("docs/how-to/plan-maintenance.md", "maintenance on")))
     answer = maintenance(site, *on)
     assert answer["unconfirmed"] == [] and "Pacemaker, DLM and sbd" in answer["warnings"][0]
     assert site.wait_problem("maintenance until")["code"] == "maintenance"
@@ -75,3 +75,27 @@ def test_maintenance_suspends_fencing_until_the_guard_has_confirmed_its_end(site
     assert maintenance(site, "off")["changed"] is False
     site.cluster.cut("1", "2,3")
     wait_until(lambda: site.qemus(vmid) in ([2], [3]), "a restart elsewhere")
+
+
+def test_a_protected_guest_stays_usable_down_to_one_node_and_is_protected_again(site: Site) -> None:
+    def node(*words: str) -> None:
+        assert site.cluster.ctl(3, "node", *words)[0] == 0, words
+
+    def wake(number: int) -> None:
+        site.boot(number)
+        wait_until(lambda: site.cluster.status(3)["nodes"][number - 1]["votes"], "its vote")
+
+    vmid = start_protected(site)
+    node("sleep", "n1", "--yes")
+    node("sleep", "n2", "--yes")
+    site.check_runs_only_on(vmid, 3)
+    assert site.cluster.ctl(3, "status")[1]["problems"] == []
+    site.run("stop", vmid)
+    site.run("start", vmid)
+    wake(2)
+    wake(1)
+    site.wait_problem(f"the protection of guest {vmid} is still suspended")
+    node("wake", "n1")
+    assert site.qemus(vmid) == [1] and site.run("status", vmid)["patience_s"] == PATIENCE
+    node("wake", "n2")
+    assert site.cluster.ctl(3, "fs", "cat", "ha/unprotected")[0] == 7

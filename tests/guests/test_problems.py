@@ -68,3 +68,12 @@ def test_the_advice_names_what_a_node_with_the_disks_lacks():
     report = Report(1, 1, {}, {}, [], unable={100: "swtpm is not installed"}).encode()
     (found,) = find_problems(status, [value(status, "n1", report)], files)
     assert found["fix"] == "Bring n3 back, or repair n1 for guest 100: swtpm is not installed"
+
+
+@pytest.mark.parametrize(("votes", "codes"), [(1, ["guest_unprotected"]), (0, [])])
+def test_suspended_protection_is_reported_once_there_are_enough_votes(votes: int, codes: list[str]):
+    status = status_without_n3(True)
+    status["nodes"][2]["votes"] = votes
+    assert [
+        one["code"] for one in find_problems(status, [], {".vmlist": VMLIST, "ha/unprotected": "100: 10\n"})
+    ] == codes

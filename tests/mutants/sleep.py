@@ -164,8 +164,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "two-votes-are-no-risk",
         "clusterd/admin/node/sleep.py",
-        "if votes < _PROTECTING_VOTES <= before and",
-        "if False and",
+        "return votes < _PROTECTING_VOTES and",
+        "return False and",
         "Z1",
         "Nobody is asked before too few votes are left to restart guests.",
         harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_too_few_votes_are_left_to_restart_guests",

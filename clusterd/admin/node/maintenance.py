@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import nullcontext
 
 from clusterd.admin.node import node_guests
-from clusterd.admin.node.node_guests import GuestOutcome
+from clusterd.admin.node.node_guests import GuestOutcome, describe_ways_out
 from clusterd.admin.shared.node_lookup import find_node
 from clusterd.admin.shared.report import Changes, Recorder, Report
 from clusterd.client import Client
@@ -63,3 +63,15 @@ def set_maintenance(client: Client, wanted: str, *, on: bool, dry_run: bool, rep
         "steps": steps.steps,
         "warnings": steps.warnings,
     }
+
+
+def describe_remaining(result: Maintenance) -> str:
+    """Name the guests that keep the command from being complete, and the next step. Return "" if there are none."""
+    name, failed = result["node"], [one for one in result["guests"] if one["error"]]
+    if not result["maintenance"] and failed:
+        guests = label_list("guest", [one["id"] for one in failed])
+        return f"{guests} cannot return to {name} ({describe_ways_out(failed)}; then run the command again)"
+    if running := [one for one in failed if one["running"]]:
+        text = f"{label_list('guest', [one['id'] for one in running])} cannot move, and may still run on {name}"
+        return f"{text} ({describe_ways_out(running)}; then run the command again)"
+    return ""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from clusterd.admin.shared.report import Report
 from clusterd.client import Client, ClientError, Failed
 from clusterd.host import extensions
-from clusterd.paths import STORAGES, moving_lease
+from clusterd.paths import STORAGES, UNPROTECTED_GUESTS, moving_lease
 from clusterd.text import label_list
 
 if TYPE_CHECKING:
@@ -56,6 +56,19 @@ def bring_back(client: Client, node: str, report: Report, *, dry_run: bool) -> l
     """
     managers = extensions.load_all("guests").values()
     return [one for manager in managers for one in manager.bring_back(client, node, report, dry_run=dry_run)]
+
+
+def suspend_protection(client: Client, report: Report) -> None:
+    """Unprotect all guests, and note them for `resume_protection`. Raises ClientError if a node does not do so."""
+    for manager in extensions.load_all("guests").values():
+        manager.suspend_protection(client, report)
+
+
+def resume_protection(client: Client, report: Report) -> None:
+    """Protect the noted guests again if there are enough votes. A guest for which that fails gets a warning."""
+    if client.files([UNPROTECTED_GUESTS], linearizable=True)["files"]:
+        for manager in extensions.load_all("guests").values():
+            manager.resume_protection(client, report)
 
 
 def find_dependent(client: Client, node: str) -> list[int]:

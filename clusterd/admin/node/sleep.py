@@ -78,6 +78,8 @@ def sleep_node(
             client.put(sleep_path(name), facts.boot.encode())
             guests = node_guests.move_away(client, name, recorder, stop=True, dry_run=False)
             _require_empty(name, guests, f"then try again, or undo this with `clusterctl node wake {name}`")
+            if _ends_protection(client, node):
+                node_guests.suspend_protection(client, recorder)
             _give_up_votes(client, node, facts)
         recorder(f"{name} has given up its vote")
         _wait_until_off(client, node)
@@ -128,17 +130,23 @@ def _find_risks(client: Client, node: Node) -> list[str]:
     left = [one for one in client.nodes()["nodes"] if one["online"] and one["id"] not in (node["id"], *config.sleeping)]
     if len(left) == 1:
         risks.append(f"Only {left[0]['name']} will have a current copy of the files: its disk must not fail.")
-    after = ConfigDraft(config.text)
-    amend.set_votes(after, node["id"], 0)
-    before = sum(config.votes.values()) + config.quorum.votes_of_device
-    votes = sum(node_votes(after, one) for one in config.votes) + device_section.wanted_votes(after)
-    with suppress(NotFound):
-        if votes < _PROTECTING_VOTES <= before and client.ls(PROTECTED_GUESTS)["entries"]:
-            text = "no other node can restart them, and a loss of quorum still stops them"
-            return [*risks, f"Guests will lose their protection: {text}."]
+    if _ends_protection(client, node):
+        text = f"no other node will restart them until `node wake` brings back {_PROTECTING_VOTES} votes"
+        return [*risks, f"Guests will lose their protection: {text}."]
     if dependent := node_guests.find_dependent(client, node["name"]):
         risks.append(f"The protection of {label_list('guest', dependent)} will end: no second node can take over.")
     return risks
+
+
+def _ends_protection(client: Client, node: Node) -> bool:
+    """Return True if there are protected guests, and too few votes for them without this node."""
+    config = read_config(client)
+    after = ConfigDraft(config.text)
+    amend.set_votes(after, node["id"], 0)
+    votes = sum(node_votes(after, one) for one in config.votes) + device_section.wanted_votes(after)
+    with suppress(NotFound):
+        return votes < _PROTECTING_VOTES and bool(client.ls(PROTECTED_GUESTS)["entries"])
+    return False
 
 
 def _ask(confirm: Callable[[str], None], name: str, risks: list[str]) -> None:

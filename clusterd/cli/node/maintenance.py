@@ -2,17 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, one_of
-from clusterd.text import label_list
-
-if TYPE_CHECKING:
-    from clusterd.admin.node.maintenance import Maintenance
 
 
 @command
@@ -26,27 +20,13 @@ def maintenance(ui: Terminal, node: str, state: str, dry_run: bool) -> int:
     keeps its vote. A guest that cannot move stays as it is. The command exits with 1 if such a guest may be running,
     or if one cannot return. Run it again to continue.
     """
-    from clusterd.admin.node.maintenance import set_maintenance
+    from clusterd.admin.node.maintenance import describe_remaining, set_maintenance
     from clusterd.cli.hints import adapt_commands
 
     with ui.client() as client:
         result = set_maintenance(client, node, on=state == "on", dry_run=dry_run, report=ui)
     if ui.json:
         ui.print_json(result)
-    if remaining := _describe_remaining(result):
+    if remaining := describe_remaining(result):
         print_error(adapt_commands(ui, remaining))
     return int(bool(remaining))
-
-
-def _describe_remaining(result: Maintenance) -> str:
-    """Name the guests that keep the command from being complete, and the next step. Return "" if there are none."""
-    from clusterd.admin.node.node_guests import describe_ways_out
-
-    name, failed = result["node"], [one for one in result["guests"] if one["error"]]
-    if not result["maintenance"] and failed:
-        guests = label_list("guest", [one["id"] for one in failed])
-        return f"{guests} cannot return to {name} ({describe_ways_out(failed)}; then run the command again)"
-    if running := [one for one in failed if one["running"]]:
-        text = f"{label_list('guest', [one['id'] for one in running])} cannot move, and may still run on {name}"
-        return f"{text} ({describe_ways_out(running)}; then run the command again)"
-    return ""

@@ -6,16 +6,15 @@ from functools import partial
 
 import click
 
-from clusterd.cli.declare import command
-from clusterd.cli.node.sleep import node_argument
+from clusterd.cli.declare import argument, command
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import SECONDS
+from clusterd.cli.values import MEMBER, SECONDS
 from clusterd.text import label_list
 
 
 @command
-@node_argument
+@argument("node", "name, id or address of the node", MEMBER)
 @click.option("--timeout", metavar="S", type=SECONDS, default=600.0, help="seconds to wait (exit 5); default: 600")
 def wake(ui: Terminal, node: str, timeout: float) -> int:
     """Wake a sleeping node, and bring its guests back.

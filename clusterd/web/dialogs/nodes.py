@@ -82,6 +82,24 @@ async def _since(cluster: AsyncClient, node: Node) -> str:
     return f", not heard since {plain_time(since)}" if since else ""
 
 
+async def maintain(request: Request, _: AsyncClient, status: Status) -> Dialog:
+    chosen = chosen_node(request, status)
+    choices = (Choice("on", "Begin", "move its guests away"), Choice("off", "End", "bring them back"))
+    state = "off" if chosen and chosen.get("mode") == "maintenance" else "on"
+    return Dialog(
+        command="node maintenance",
+        title=f"Maintenance of {chosen['name']}" if chosen else "Maintenance of a node",
+        text="A node in maintenance receives no guests, but keeps its vote. Its guests keep running while they move.",
+        fields=(
+            node_field(status, chosen),
+            Field("on|off", "Maintenance", choices=choices, value=state, required=True),
+        ),
+        button="Apply",
+        back=f"/nodes/{chosen['name']}" if chosen else "/nodes",
+        unlimited=True,
+    )
+
+
 async def set_votes(request: Request, _: AsyncClient, status: Status) -> Dialog:
     chosen = chosen_node(request, status)
     return Dialog(

@@ -24,6 +24,7 @@ DIALOGS: Final[dict[str, Build]] = {
     "arbiter": quorum.set_up_arbiter,
     "change-link": network.change,
     "expected": quorum.lower_expected,
+    "maintain-node": nodes.maintain,
     "remove-arbiter": quorum.remove_arbiter,
     "remove-link": network.remove,
     "remove-node": nodes.remove,

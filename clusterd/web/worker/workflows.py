@@ -95,6 +95,18 @@ def _set_node(job: Job) -> Result:
     return set_address(job.client, job.text("NODE"), job.text("--address"), link, dry_run=job.dry_run, report=job)
 
 
+@_workflow("node maintenance")
+def _maintain_node(job: Job) -> Result:
+    from clusterd.admin.node.maintenance import describe_remaining, set_maintenance
+
+    on = job.text("on|off") == "on"
+    result = set_maintenance(job.client, job.text("NODE"), on=on, dry_run=job.dry_run, report=job)
+    if remaining := describe_remaining(result):
+        job.note(remaining)
+        job.status = 1
+    return result
+
+
 @_workflow("node rename")
 def _rename_node(job: Job) -> Result:
     from clusterd.admin.node.rename import rename_node

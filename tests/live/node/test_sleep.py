@@ -60,7 +60,7 @@ def test_three_nodes_go_down_to_one_and_back_and_no_write_fails(lab: Lab, arbite
     if arbiter:
         add_arbiter(cluster)
     with Writer(cluster, 1, "written") as writer:
-        *lines, _ = command_lines(example("docs/how-to/put-a-node-to-sleep.md", "node sleep"))
+        *lines, _ = command_lines(example("docs/how-to/plan-maintenance.md", "node sleep"))
         succeed(cluster, lines[0].removeprefix("clusterctl "))
         wait_until(lambda: cluster.status(1)["may_fail"]["nodes"] == [1, 2] * arbiter, "the prediction")
         succeed(cluster, lines[1].removeprefix("clusterctl "))
@@ -72,7 +72,7 @@ def test_three_nodes_go_down_to_one_and_back_and_no_write_fails(lab: Lab, arbite
         assert run(cluster, "node sleep n1 --yes")[0] == 6
         assert run(cluster, "node set n2 --votes 1")[0] == 6
         assert succeed(cluster, "node sleep n2")["changed"] == []
-        for line in command_lines(example("docs/how-to/put-a-node-to-sleep.md", "node wake")):
+        for line in command_lines(example("docs/how-to/plan-maintenance.md", "node wake")):
             succeed(cluster, line.removeprefix("clusterctl "))
         writer.wait_writes(20)
     assert (modes(cluster), writer.problems) == ([("active", 1)] * 3, [])
