@@ -3,6 +3,7 @@ name: CI
 on:
   push:
     branches: [main]
+    tags: ["v*"]
   pull_request:
   schedule:
     - cron: "17 4 * * 1" # holes in dependencies become known without a commit, and new seeds find faults
@@ -44,6 +45,25 @@ jobs:
           persist-credentials: false
       - name: Test
         run: git config --global --add safe.directory "$PWD" && .ci/run
+
+  packages:
+    if: github.ref_type == 'tag'
+    needs: [audit, test]
+    runs-on: ubuntu-latest
+    timeout-minutes: 90
+    container: *debian
+    steps:
+      - *tools
+      - *history
+      - name: Check that the tag names this version
+        run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" pyproject.toml
+      - name: Build
+        run: git config --global --add safe.directory "$PWD" && make test-deps deb
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist/*.deb
+          if-no-files-found: error
 
   areas:
     if: github.event_name == 'schedule'
