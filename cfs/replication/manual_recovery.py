@@ -142,8 +142,11 @@ def find_objection(me: NodeId, primary: Primary, store: LocalStore) -> str:
         return (
             f"{choice.reason}: move the stores that you do not want to keep out of the way" if len(clusters) > 1 else ""
         )
-    best = best_copy(primary, me) if choice.good else None
-    return "" if best in (me, None) else f"node {best} has later writes than this node: run the recovery on that node"
+    # No store counts as good if only nodes without votes are present, but one of them may still be ahead.
+    best = best_copy(primary, me)
+    if best is None or best == me or not (choice.good or primary.reports[best].health is Health.GOOD):
+        return ""
+    return f"node {best} has later writes than this node: run the recovery on that node"
 
 
 def _find_objection_to_lost(me: NodeId, primary: Primary, store: LocalStore) -> str:
@@ -225,7 +228,10 @@ def make_survey(
     why:  the reason why writes are currently refused; "" if they are accepted.
     """
     choice, log = primary.choice, store.log
-    voter_set = log.voter_sets(store.committed)[0]
+    # Another member may know a newer voter set, in which the absent nodes were a majority by themselves.
+    same = [one for one in primary.reports.values() if one.health is Health.GOOD and one.origin == log.origin]
+    known_sets = log.voter_sets(store.committed)[0], *(one.voter_set for one in same)
+    voter_set = max(known_sets, key=lambda one: one.version)
     absent = tuple(sorted(node for node, votes in voter_set.votes.items() if votes and node not in primary.members))
     known = log.holder_marks()
     mine = log.rank().majority

@@ -216,6 +216,8 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
             found.append(make("quorum", node["id"], text, None, code="node_joining"))
             continue
         text, fix = _explain_absence(node["name"], paths.get(node["id"]), status["node"]["name"])
+        if node["votes"] and not status["quorum"]["votes"]["total"]:  # only sleepers have woken
+            fix = f"Start {node['name']}. If it is lost for good, wake all others, then: clusterctl recover --dry-run"
         hold = f" ({node['reason']})" if node.get("reason") else ""
         found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found

@@ -51,8 +51,9 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
         found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=window.since), None))
     waiting = sorted(parse_unprotected(files.get(UNPROTECTED_GUESTS, "")).keys() & owners.keys())
     if waiting and configured_votes(status) >= LEAST_VOTES:
-        text = f"the protection of {label_list('guest', waiting)} is still suspended, although enough nodes have woken"
-        fix = after_quorum(f"clusterctl node wake {status['node']['name']}", status)
+        text = f"the protection of {label_list('guest', waiting)} is still suspended, although enough votes are back"
+        sleepers = (node["name"] for node in status["nodes"] if is_asleep(node))  # one of them may have the copy
+        fix = after_quorum(f"clusterctl node wake {next(sleepers, status['node']['name'])}", status)
         found.append(_to_problem(Trouble("warning", text, fix, code="guest_unprotected"), None))
     for node in status["nodes"] if reports else ():
         name = node["name"]

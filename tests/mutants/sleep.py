@@ -8,6 +8,26 @@ SLEEP = "clusterd/node/sleep.py"
 
 MUTANTS: list[Mutant] = [
     Mutant(
+        "recovery-on-the-first-sleeper",
+        "cfs/replication/manual_recovery.py",
+        "not (choice.good or primary.reports[best].health is Health.GOOD)",
+        "not choice.good",
+        "Z2",
+        "A recovery on the first sleeper drops the writes that a later one has.",
+        harness="test:cfs/replication/test_manual_recovery.py::"
+        "test_a_node_with_an_outdated_voter_set_is_told_that_writes_may_be_lost",
+    ),
+    Mutant(
+        "recovery-by-an-old-voter-set",
+        "cfs/replication/manual_recovery.py",
+        "max(known_sets, key=lambda one: one.version)",
+        "known_sets[0]",
+        "Z2",
+        "The first sleeper is told that a recovery loses no write, although the last voter wrote alone.",
+        harness="test:cfs/replication/test_manual_recovery.py::"
+        "test_a_node_with_an_outdated_voter_set_is_told_that_writes_may_be_lost",
+    ),
+    Mutant(
         "asleep-before-the-confirmation",
         SLEEP,
         "        if self._reconfig.trial_coordinator.trial.is_open:\n",

@@ -205,3 +205,23 @@ def test_recovery_epoch_is_later_than_all_before():
     """The name of a recovery's epoch sorts after all earlier rings and before the current one."""
     ring = RingId(12, 1, 99)
     assert RingId(11, 65535, (1 << 32) - 1) < recovery_ring(ring, 1) < recovery_ring(ring, 2) < ring
+
+
+def test_a_node_with_an_outdated_voter_set_is_told_that_writes_may_be_lost():
+    """Node 3 has left while nodes 1 and 2 were voters. Node 2 knows that node 1 became a majority by itself."""
+    cluster = cluster_of(3, frozenset({1}))
+    for node in (3, 2):
+        cluster.votes[node] = 0
+        cluster.reload_nodes()
+        cluster.run(1.0)
+        cluster.stop(node)
+        cluster.run(1.0)
+    acknowledged_write(cluster, 1, "alone")
+    cluster.crash(1)
+    cluster.quorate = lambda part: False
+    cluster.start(2)
+    cluster.start(3)
+    cluster.run(1.0)
+    assert [cluster.replica(node).survey().outvoted for node in (2, 3)] == [True, True]
+    assert cluster.replica(2).survey().objection == ""
+    assert cluster.replica(3).survey().objection.startswith("node 2 has later writes")

@@ -137,6 +137,10 @@ def test_sleepers_recover_the_cluster_if_the_others_are_lost(lab: Lab, arbiter: 
     cluster.wait_ring(*sleepers)
     last = sleepers[-1]
     assert cluster.ctl(last, "fs", "put", "a")[0] == 4
+    assert any("clusterctl recover" in (one["fix"] or "") for one in cluster.status(last)["problems"])
+    with cluster.client(sleepers[0]) as client:
+        seen = client.recovery()
+    assert seen["may_be_lost"] and ("node 2 has later writes" in (seen["refused"] or "")) == (len(sleepers) > 1)
     succeed(cluster, f"recover --yes {cluster.status(last)['store']['revision']}", at=last)
     wait_until(lambda: modes(cluster, last) == [("active", 1)] * len(sleepers), "their votes")
     cluster.wait_writable(*sleepers)
