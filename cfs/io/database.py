@@ -16,11 +16,12 @@ While the daemon is stopped, an operator can read the database with sqlite3. The
 
 from __future__ import annotations
 
+import shutil
 import sqlite3
 import struct
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -253,7 +254,7 @@ class Database:
         self._rows("PRAGMA writable_schema = ON")  # otherwise, SQLite refuses a file that was cut
         found = DatabaseRemains()
         # A scan ends at the first damaged page. The index of the paths leads to the rows behind it.
-        inodes = {inode: str(path) for path, inode in self._rows("SELECT path, inode FROM tree ORDER BY path")}
+        inodes = {inode: path for path, inode in self._rows("SELECT path, inode FROM tree ORDER BY path")}
         rows = {row[0]: row for order in ("ASC", "DESC") for row in self._rows(f"{_TREE} ORDER BY inode {order}")}
         for inode in inodes.keys() - rows.keys():
             rows.update({row[0]: row for row in self._rows(f"{_TREE} WHERE inode = ?", inode)})
@@ -263,9 +264,10 @@ class Database:
                     entry = _entry_of((*row[:-1], data))
                     found.entries[entry.path] = entry
                     break
-        paths = {inode: str(row[1]) for inode, row in rows.items()} | inodes
+        paths = {inode: row[1] for inode, row in rows.items()} | inodes
         intact = {entry.created for entry in found.entries.values()}
-        found.lost = sorted({path for inode, path in paths.items() if inode not in intact} - found.entries.keys())
+        lost = {path for inode, path in paths.items() if inode not in intact and isinstance(path, str)}
+        found.lost = sorted(lost - found.entries.keys())
         try:
             found.content, digest = self._load_meta()
             image = found.content.state
@@ -287,6 +289,21 @@ class Database:
 
     def close(self) -> None:
         self._sql.close()
+
+
+def copy_with_new_header(path: Path, folder: Path) -> Path:
+    """Copy a damaged database into `folder` with a new first page, and return the copy's path. Raises OSError.
+
+    That page has only the header and the schema, and the tables of every database begin on the same pages.
+    """
+    with closing(sqlite3.connect(":memory:")) as empty:
+        empty.executescript(_SCHEMA)
+        page = bytearray(empty.serialize()[: empty.execute("PRAGMA page_size").fetchone()[0]])
+    page[28:32] = bytes(4)  # the number of pages then follows from the file's size
+    copy = Path(shutil.copyfile(path, folder / path.name))
+    with copy.open("r+b") as file:
+        file.write(page)
+    return copy
 
 
 def _by_inode(image: StateImage) -> Iterator[Entry]:

@@ -11,13 +11,14 @@ from __future__ import annotations
 
 import hashlib
 import sqlite3
-from collections.abc import Collection, Iterable, Iterator
-from contextlib import closing
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from itertools import count
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
-from cfs.io.database import Database, DatabaseContent, DatabaseRemains, StoreTooNew
+from cfs.io.database import Database, DatabaseContent, DatabaseRemains, StoreTooNew, copy_with_new_header
 from cfs.io.log_salvage import LogRemains, salvage_log
 from cfs.limits import LEVEL, Limits
 from cfs.log.disk_requests import StoreHealth, StoreImage
@@ -79,7 +80,16 @@ def salvage_database(path: Path, records: Iterable[LogRecord] = ()) -> DatabaseR
 
     records: log records whose writes may supply the content of a damaged row.
     """
-    spare = {name: bytes(one.data) for name, one in entries_written(records).items() if one.data is not None}
+    spare = {name: bytes(one.data) for name, one in entries_written(records, ()).items() if one.data is not None}
+    found = _read_remains(path, spare)
+    if found.entries or found.content or not path.is_file():
+        return found
+    with suppress(OSError), TemporaryDirectory() as folder:  # without its first page, SQLite reads nothing
+        found = _read_remains(copy_with_new_header(path, Path(folder)), spare)
+    return found
+
+
+def _read_remains(path: Path, spare: Mapping[str, bytes]) -> DatabaseRemains:
     try:
         with closing(Database(path, only_read=True)) as database:
             return database.salvage(spare)
@@ -131,7 +141,7 @@ def fill_from_log(state: StateImage, applied: Iterable[LogRecord], tail: Iterabl
     used = {entry.created for entry in state.entries.values()}
     expected = {path: one for path, one in sorted(_conditions(tail)) if 0 < one <= state.revision and one not in used}
     unused, added = _unused_numbers(used | set(expected.values())), set[str]()
-    for path, written in entries_written(accepted).items():
+    for path, written in entries_written(accepted, ()).items():
         guest = parse_guest_path(path)
         if written.data is None or not path or path in state.entries or _is_below_file(state, path):
             continue
@@ -176,7 +186,7 @@ def _guess_state(database: DatabaseRemains, log: LogRemains) -> DatabaseContent:
         position = LogPosition(revision)
     limits = replace(Limits(), level=max(1, highest_level(records)))
     state = StateImage(position.index, revision, limits, dict(database.entries))
-    for path, written in entries_written(records).items():
+    for path, written in entries_written(records, database.entries).items():
         if written.type == "removed":
             for below in [one for one in state.entries if one == path or one.startswith(f"{path}/")]:
                 del state.entries[below]

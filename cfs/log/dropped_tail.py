@@ -7,8 +7,9 @@ so a reconstructed file may come from a write that never took effect.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import Literal
 
 from cfs.log.records import LogRecord, RecordKind
@@ -51,12 +52,14 @@ class DiscardedEntry:
         )
 
 
-def entries_written(records: Iterable[LogRecord]) -> dict[str, DiscardedEntry]:
+def entries_written(records: Iterable[LogRecord], existing: Collection[str] | None = None) -> dict[str, DiscardedEntry]:
     """Return the entries written by these records, by path.
 
+    existing: paths that are known from another source. If given, a directory that is not empty by this knowledge
+              survives a removal that is not recursive. The log also has the requests that were refused.
     Raises WireError if a record contains an invalid operation.
     """
-    tail, seen = _TailReplay(), set[bytes]()
+    tail, seen = _TailReplay(existing), set[bytes]()
     for record in records:
         if record.kind is not RecordKind.OPERATION:
             continue
@@ -68,7 +71,8 @@ def entries_written(records: Iterable[LogRecord]) -> dict[str, DiscardedEntry]:
 
 
 class _TailReplay:
-    def __init__(self) -> None:
+    def __init__(self, existing: Collection[str] | None) -> None:
+        self._existing = None if existing is None else set(existing)
         self.found: dict[str, DiscardedEntry] = {}
         self._uploads: dict[bytes, tuple[bytes, ...]] = {}
 
@@ -98,7 +102,7 @@ class _TailReplay:
                 self.found[one.path] = DiscardedEntry(
                     path=one.path, type="dir", data=b"", size=0, revision=None, writer=enclosing.writer, mtime=time
                 )
-            case Kind.DELETE:
+            case Kind.DELETE if one.flags & Flag.RECURSIVE or not self._has_children(one.path):
                 self._delete(one.path, enclosing.writer, time)
             case Kind.RENAME:
                 self._rename(one, enclosing.writer, time)
@@ -126,7 +130,15 @@ class _TailReplay:
         if one.offset == sum(map(len, chunks)):  # else a retry, or an upload begun before the tail
             self._uploads[one.staging] = (*chunks, one.data)
 
+    def _has_children(self, path: str) -> bool:
+        if self._existing is None or (path in self.found and self.found[path].type == "file"):
+            return False
+        written = (known for known, entry in self.found.items() if entry.type != "removed")
+        return any(known.startswith(f"{path}/") for known in chain(self._existing, written))
+
     def _delete(self, path: str, writer: NodeId, time: int) -> None:
+        if self._existing:
+            self._existing = {known for known in self._existing if not f"{known}/".startswith(f"{path}/")}
         for below in self._below(path):
             del self.found[below]
         self.found[path] = DiscardedEntry(

@@ -20,13 +20,14 @@ import pytest
 from cfs.io import logfile
 from cfs.io.discarded import FOLDER, list_discarded, quarantine_tail, read_contents
 from cfs.io.salvage import fill_from_log, salvage
+from cfs.log.dropped_tail import entries_written
 from cfs.log.records import START
 from cfs.tree.digest import make_entry
 from cfs.tree.entries import FILE, StateImage
 from cfs.tree.operations import Code, Result
 from tests.cfs import arbitrated
 from tests.cfs.arbitrated import ArbitratedCluster
-from tests.cfs.building import put, records, whole
+from tests.cfs.building import put, records, rm, whole
 from tests.cfs.cluster import Cluster
 from tests.cfs.io.test_failing_calls import memory_folder
 from tests.cfs.stored import start_on_files
@@ -270,6 +271,20 @@ def test_rows_that_the_database_has_lost_are_taken_from_the_log(page: int | None
     found = salvage(database.parent, None).image.state.entries
     assert {path: bytes(entry.data) for path, entry in found.items()} == scene.written
     assert len({entry.created for entry in found.values()}) == len(found)
+
+
+def test_a_database_whose_first_sector_is_lost_keeps_its_rows() -> None:
+    with ended_cluster("alone", clean=True, compacted=True) as scene:
+        database = scene.find(1, "tree.db")
+        database.write_bytes(bytes(512) + database.read_bytes()[512:])
+        scene.start()
+        assert scene.cluster.settled() and not scene.missing()
+
+
+def test_a_removal_that_must_have_been_refused_deletes_nothing() -> None:
+    log = records([put("new/a"), rm("new"), rm("old"), put("gone/a"), rm("gone/a"), rm("gone"), rm("all", True)])
+    written = entries_written(log, existing=["old/a", "gone/a", "all/a"])
+    assert {path: one.type for path, one in written.items()} == {"new/a": "file", "gone": "removed", "all": "removed"}
 
 
 def test_the_log_adds_no_refused_write_and_no_second_file_of_a_guest() -> None:
