@@ -49,7 +49,7 @@ def outcome_error(operation: Operation, result: Result) -> Refused | OutcomeUnkn
         case Code.NO_SPACE if operation.kind is Kind.LEASE and result.detail == leases.MAX_LEASES:
             return NoSpace(f"lease {leases.lease_name(path)}: the limit of {result.detail} leases has been reached")
         case Code.NO_SUCH_ENTRY if operation.kind in (Kind.PUT, Kind.PUT_STAGED, Kind.MKDIR):
-            parent = shlex.quote(path.rpartition("/")[0])
+            parent = shlex.quote("/" * path.startswith("-") + path.rpartition("/")[0])  # not an option
             return NoSuchEntry(
                 f"{path}: the parent directory does not exist; run `clusterctl fs mkdir -p {parent}` first"
             )
@@ -77,7 +77,8 @@ def outcome_error(operation: Operation, result: Result) -> Refused | OutcomeUnkn
             expected = f"revision {operation.condition}" if operation.condition else "no such entry"
             return Conflict(f"{path}: {found}, expected {expected}", result.detail)
         case Code.TOO_LARGE if operation.kind is Kind.DELETE:
-            return TooLarge(f"{path}: contains more than {result.detail} entries; delete it in parts")
+            step = f"delete it in parts, or one by one with `rm -r {shlex.quote(f'/etc/pve/{path}')}`"
+            return TooLarge(f"{path}: contains more than {result.detail} entries; {step}")
         case Code.TOO_LARGE:
             return TooLarge(f"{path}: exceeds the maximum file size of {result.detail} bytes")
         case Code.TOO_DEEP:

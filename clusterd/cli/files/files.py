@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.files import Entry, Written
 
 _PATH_HELP = "path below /etc/pve, with or without that prefix"
+_MAX_TABLE = 5000
 path_argument = argument("path", _PATH_HELP, TREE_PATH)
 optional_path = argument("path", _PATH_HELP, TREE_PATH, required=False, default="")
 _file = argument("file", "file with the new content; stdin if omitted or `-`", LOCAL_FILE, required=False)
@@ -128,6 +129,8 @@ def stat(ui: Terminal, path: str) -> None:
 def _render(entries: list[Entry]) -> Any:
     from clusterd.cli import render
 
+    if len(entries) > _MAX_TABLE:  # a table of that many rows takes minutes
+        return "\n".join(f"{one['type']:4} {one['size']:>8}  {printable(one['path'])}" for one in entries)
     return render.entries(entries) if entries else "empty"
 
 

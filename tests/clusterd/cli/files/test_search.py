@@ -50,3 +50,10 @@ def test_ls_prefix_fetches_no_later_pages(ctl: Ctl, node: ServedNode):
     node.backend.files.ls = lambda *arguments: asked.append(arguments) or listed(*arguments)  # type: ignore[method-assign]
     assert len(paths(ctl("fs", "ls", "--prefix", "05", "--json").json)) == 100
     assert len(asked) == 1
+
+
+@pytest.mark.slow
+def test_a_huge_listing_has_plain_lines(ctl: Ctl, node: ServedNode):
+    fill(node, *(f"{number:04d}" for number in range(5001)))
+    lines = ctl("fs", "ls").out.splitlines()
+    assert len(lines) == 5001 and lines[0].split() == ["file", "5", "0000"]
