@@ -178,7 +178,7 @@ def describe_hardware(guest: tree.Guest, row: GuestRow) -> list[tuple[str, str]]
     keys, (ignored, error) = guest.keys, find_ignored(guest)
     notes = {
         "Addresses": ", ".join(row["addresses"]),
-        "Pending until its next start": ", ".join(row["pending"]),
+        "Pending changes": ", ".join(row["pending"]),
         "Not applied": ", ".join(ignored),
         "Cannot start": error,
         **{f"Cannot run on {name}": reason for name, reason in row["unable"].items()},

@@ -222,7 +222,10 @@ def _disk(machine: Machine, disk: Disk) -> str:
     if disk.volume or disk.seed:
         words += [f"drive={disk.key}", *([] if disk.cdrom else [f"write-cache={_switch(disk.write_cache)}"])]
     words += [f"serial={disk.serial}"] if disk.serial else []
-    return ",".join([*words, f"id=disk-{disk.key}", *_boot_index(machine, disk.key)])
+    boot = _boot_index(machine, disk.key)
+    if disk.seed and disk.bus == "ide" and machine.firmware and not boot:
+        boot = [f"bootindex={100 + len(machine.boot)}"]  # OVMF enables only the IDE channels that it may boot from
+    return ",".join([*words, f"id=disk-{disk.key}", *boot])
 
 
 def _card(machine: Machine, card: Card, tap: Tap) -> str:

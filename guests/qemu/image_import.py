@@ -22,7 +22,15 @@ from clusterd.host.deadlines import PROGRAM_TIMEOUT, call_within
 from clusterd.host.pinning import name_of, pin
 from guests.config.storage import Volume
 from guests.qemu.folders import is_private
-from guests.qemu.images import ImageFile, NeedsOtherFile, convert_image, detect_format, measure_image
+from guests.qemu.images import (
+    ImageFile,
+    NeedsOtherFile,
+    convert_image,
+    detect_format,
+    is_compressed,
+    is_truncated,
+    measure_image,
+)
 from guests.qemu.launcher import Launcher
 from guests.qemu.monitor import QemuRefused
 from guests.qemu.paths import HostPaths
@@ -77,12 +85,16 @@ def _examine(paths: HostPaths, source: Source, opened: ExitStack) -> Source:
     try:
         detect = partial(call_within, PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
         image_format = "raw" if source.format == "raw" else detect()
+        if image_format == "raw" and not source.format and is_compressed(pinned):
+            raise UsageError(f"{path} is compressed", "unpack it first")
         size = measure_image(*_prepare_qemu(paths, source, opened), ImageFile(pinned, image_format))
     except NeedsOtherFile:
         hint = "if you trust it, first merge them with `qemu-img convert`"
         raise UsageError(f"{path} refers to other files", hint) from None
     except QemuRefused as error:
         raise Failed(f"cannot import {path}: {error.message}") from None
+    if image_format == "qcow2" and is_truncated(pinned):
+        raise UsageError(f"{path} is incomplete: a part of its data is missing", "download or copy it again")
     return Source(path, pinned, image_format, size, source.helper)
 
 

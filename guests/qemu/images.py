@@ -13,6 +13,7 @@ import asyncio
 import os
 import re
 import stat
+import struct
 from collections.abc import AsyncIterator, Coroutine, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
@@ -41,6 +42,11 @@ _FORMATS = {  # by the first bytes; all others are raw
 }
 _WITH_BACKING = ("qcow", "qcow2", "qed", "vmdk")
 _LIST_OF_EXTENTS = rb"KDMV.{8}\0{8}|(#[^\n]*\n| *\r?\n)*version=[123]\r?\n"  # VMDK: without a capacity, or as text
+_COMPRESSED = rb"\x1f\x8b\x08|\xfd7zXZ\0|\x28\xb5\x2f\xfd|BZh.1AY&SY|PK\x03\x04"
+_QCOW2_TABLES = struct.Struct("!4xI12xI12xIQ24xQ")  # version, cluster bits, size and offset of L1, features
+_EXTENDED_ENTRIES = 1 << 4
+_OFFSET = (1 << 56) - 512  # the bits of a table's entry that hold an offset
+_NOT_PLAIN = 1 << 62 | 1  # a cluster is compressed, which fails by itself if it is missing, or all zeros
 _BUSY_TIMEOUT = 3600.0  # seconds; QEMU may not answer while it flushes a slow disk
 _T = TypeVar("_T")
 
@@ -69,6 +75,34 @@ def detect_format(path: Path) -> str:
     if re.match(_LIST_OF_EXTENTS, start, re.DOTALL) or read_header(path).needs_other_file:
         raise NeedsOtherFile
     return next((name for name, magic in _FORMATS.items() if re.match(magic, start, re.DOTALL)), "raw")
+
+
+def is_compressed(path: Path) -> bool:
+    """Return True for a file that was packed by gzip, xz, zstd, bzip2 or zip."""
+    with path.open("rb") as file:
+        return bool(re.match(_COMPRESSED, file.read(16), re.DOTALL))
+
+
+def is_truncated(path: Path) -> bool:
+    """Return True if a qcow2 image refers to clusters beyond its end, which QEMU would silently read as zeros.
+
+    Pass only an image whose header QEMU has accepted. Source: QEMU's docs/interop/qcow2, "Cluster mapping".
+    """
+    with path.open("rb") as file:
+        version, bits, count, start, features = _QCOW2_TABLES.unpack(file.read(_QCOW2_TABLES.size))
+        end, cluster = file.seek(0, os.SEEK_END), 1 << bits
+        stride = 2 if version > 2 and features & _EXTENDED_ENTRIES else 1
+
+        def read_table(offset: int, size: int) -> list[int]:
+            file.seek(offset)
+            return [entry for (entry,) in struct.iter_unpack("!Q", file.read(size).ljust(size, b"\0"))]
+
+        tables = {entry & _OFFSET & -cluster for entry in read_table(start, 8 * count)} - {0}
+        return (count > 0 and start >= end) or any(
+            table >= end
+            or any(entry & _OFFSET >= end for entry in read_table(table, cluster)[::stride] if not entry & _NOT_PLAIN)
+            for table in tables
+        )
 
 
 def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:

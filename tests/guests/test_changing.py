@@ -72,6 +72,7 @@ def test_the_usual_sequence_for_a_cloud_image(site: Site, image: Path, tmp_path:
 def test_other_lines_of_common_guides(site: Site, image: Path, tmp_path: Path) -> None:
     (key := tmp_path / "id.pub").write_text("ssh-ed25519 AAAAC3Nz anna@example\n")
     qm(site, "create 8000 --memory 32 --core 1 --socket 1 --kvm 0 --serial0 socket --agent enabled=1")
+    assert "No such file" in qm(site, f"create 8001 --scsi0 local:0,import-from={tmp_path}/missing", 255)
     qm(site, f"disk import 8000 {image} local")
     assert "such as local:8000/vm-8000-disk-0.raw" in qm(site, "set 8000 --ide0 local:vm-8000-disk-0", 255)
     assert "expected 0 or 1" in qm(site, "set 8000 --protection enabled=1", 255)

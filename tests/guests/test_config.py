@@ -93,6 +93,14 @@ def test_a_typical_file_works() -> None:
     assert {key: str(volume) for key, volume in local.items()} == {"scsi0": "local-lvm:vm-100-disk-0"}
 
 
+@pytest.mark.parametrize(("bios", "ending"), [("ovmf", "id=disk-ide2,bootindex=101"), ("seabios", "id=disk-ide2")])
+def test_ovmf_is_made_to_enable_the_channel_of_the_seed(bios: str, ending: str) -> None:
+    text = f"bios: {bios}\nboot: order=scsi0\nscsi0: local:100/vm-100-disk-0.raw\nide2: local:cloudinit\n"
+    images = {key: Image((7, 8), "raw", False, True) for key in ("ide2", "scsi0", "firmware", "efidisk0")}
+    given = Descriptors(dict.fromkeys(("monitor", "power"), 5), images, {})
+    assert any(word.endswith(ending) for word in guest_arguments(parse_machine(100, text), given, incoming=False))
+
+
 def test_devices_are_where_proxmox_puts_them() -> None:
     """So the first network card keeps the name ens18. QEMU gets no path, and starts paused in its sandbox."""
     images = {key: Image((7, 8), "raw", False, True) for key in ("ide2", "scsi0", "scsi1")}

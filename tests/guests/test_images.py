@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import bz2
+import gzip
+import lzma
 import os
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -87,6 +91,26 @@ def test_a_backing_file_is_refused_without_being_opened(launcher: Launcher, tmp_
     run(f"qemu-img convert -O {form} raw base && qemu-img create -q -f {form} -F {form} -b $PWD/base image && rm base")
     with pytest.raises(UsageError, match="refers to other files"), ExitStack() as opened:
         image_import.examine_image(HostPaths(tmp_path), "image", opened)
+
+
+@pytest.mark.full
+@needs_qemu
+@pytest.mark.parametrize("options", ["compat=1.1", "cluster_size=512", "extended_l2=on"])
+def test_an_incomplete_download_is_refused(launcher: Launcher, tmp_path: Path, options: str) -> None:
+    Path("raw").write_bytes(b"\7" * 2 * MIB)
+    run(f"qemu-img convert -O qcow2 -o {options} raw image")
+    with ExitStack() as opened:
+        assert image_import.examine_image(HostPaths(tmp_path), "image", opened).size == 2 * MIB
+    os.truncate("image", MIB)
+    with pytest.raises(UsageError, match="is incomplete"), ExitStack() as opened:
+        image_import.examine_image(HostPaths(tmp_path), "image", opened)
+
+
+@pytest.mark.parametrize("pack", [gzip.compress, lzma.compress, bz2.compress])
+def test_a_packed_image_is_not_taken_for_a_raw_one(tmp_path: Path, pack: Callable[[bytes], bytes]) -> None:
+    (tmp_path / "image").write_bytes(pack(CONTENT))
+    with pytest.raises(UsageError, match="is compressed"), ExitStack() as opened:
+        image_import.examine_image(HostPaths(tmp_path), str(tmp_path / "image"), opened)
 
 
 @pytest.mark.full

@@ -52,6 +52,9 @@ def _run(words: list[str], commands: Sequence[Command]) -> int:
         return 255
     except BrokenPipeError:  # the reader has exited, which is the normal end of a stream
         return 0
+    except OSError as error:  # from a local file
+        write_stderr(f"{error.filename}: {error.strerror}" if error.filename else str(error))
+        return 255
 
 
 if __name__ == "__main__":
