@@ -239,9 +239,9 @@ class Sender:
                 seen, seen_at = done, loop.time()
             elif loop.time() > seen_at + (limit := _STALL_TIMEOUT if done else _ZEROING_TIMEOUT):
                 raise Failed(f"copying to {self._where} has made no progress for {limit:g} s")
-            await self.activity.progress(
-                f"disks: {f'{format_size(done)} of {format_size(total)}' if total else 'preparing'}"
-            )
+            state = f"{format_size(done)} of {format_size(total)} examined" if total else "preparing"
+            sent = f", {format_size(self.count_sent())} sent" if total and self._target else ""
+            await self.activity.progress(f"disks: {state}{sent}")
             await self.instance.wait_change()
         for job in jobs if status == "concluded" else ():
             await self.instance.execute("job-dismiss", {"id": job["id"]})

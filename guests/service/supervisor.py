@@ -460,7 +460,7 @@ def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
         return Trouble(
             "warning",
             f"{text}: that node does not report",
-            f"If it is gone: {command} --remove",
+            f"Start clusterd-guests on {job.target}. If that node is lost for good: {command} --remove",
             code="guest_copy_target_silent",
         )
     if job.every is None:

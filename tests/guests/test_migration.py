@@ -114,7 +114,7 @@ def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
 def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
     vmid = site.start_guest(more=os.urandom(8 << 20))
     moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 512)
-    wait_until(lambda: (state := site.report(1).guests[vmid]).detail.startswith("disks: ") and state.peer, "progress")
+    wait_until(lambda: (state := site.report(1).guests[vmid]).detail.endswith(" sent") and state.peer, "progress")
     row = site.run("status", vmid)
     assert (row["state"], row["peer"]) == ("moving", "n2")
     assert f"guest {vmid} is busy: it is moving to n2" in site.attempt("migrate", vmid, "n3", "--online").fails(6)
