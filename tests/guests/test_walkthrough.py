@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
@@ -38,6 +39,8 @@ def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path)
             assert done.returncode == 0, (line, done.stderr)
             if "migrate" in line:
                 assert b"on n2" in console.stderr.readline()
+        assert re.search(b"waiting for it|is off", console.stderr.readline())
+        console.send_signal(signal.SIGINT)  # it cannot know that the lab will not come back
         counts = list(map(int, console.communicate(timeout=20)[0].split()[1:-1]))
         assert len(counts) > 10 and counts == list(range(counts[0], counts[0] + len(counts)))
         wait_until(lambda: not qemu.exists(), "the end of the lab's guests")
