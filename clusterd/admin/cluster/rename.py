@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from clusterd.admin.cluster import discovery
 from clusterd.admin.shared.config_change import ChangeReport, apply_change
 from clusterd.client import Client
 from clusterd.config import amend
 from clusterd.jobs.config_edit import Reconfigured
-
-if TYPE_CHECKING:
-    pass
 
 
 def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeReport) -> Reconfigured:

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from clusterd.admin.shared.config_change import ChangeReport, apply_change
 from clusterd.client import Client
 from clusterd.config import amend
 from clusterd.jobs.config_edit import Reconfigured
-
-if TYPE_CHECKING:
-    pass
 
 
 def set_key(client: Client, key: str, value: str | None, *, dry_run: bool, report: ChangeReport) -> Reconfigured:

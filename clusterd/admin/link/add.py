@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from clusterd.admin.link.addresses import find_address, interface_keys, resolve_addresses
 from clusterd.admin.shared.config_change import ChangeReport, apply_change
 from clusterd.client import Client, UsageError
 from clusterd.config import amend
 from clusterd.jobs.config_edit import Reconfigured
-
-if TYPE_CHECKING:
-    pass
 
 
 def add_link(

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING
 
 from clusterd.admin.link.addresses import interface_keys, resolve_addresses
 from clusterd.admin.shared.config_change import ChangeReport, apply_change, edit_link
 from clusterd.client import Client, UsageError
 from clusterd.jobs.config_edit import Reconfigured
 from clusterd.text import join_first
-
-if TYPE_CHECKING:
-    pass
 
 
 def set_link(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from clusterd.admin.link.addresses import resolve
 from clusterd.admin.shared.config_change import (
@@ -20,9 +19,6 @@ from clusterd.config.amend import Edit
 from clusterd.jobs import config_edit
 from clusterd.jobs.config_edit import Reconfigured
 from clusterd.text import plural
-
-if TYPE_CHECKING:
-    pass
 
 
 def set_address(

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
-
-if TYPE_CHECKING:
-    pass
 
 
 @command

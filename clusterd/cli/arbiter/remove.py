@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from clusterd.cli import options
+from clusterd.cli.arbiter.setup import print_result
 from clusterd.cli.declare import command
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.text import printable
-
-if TYPE_CHECKING:
-    pass
 
 
 @command
@@ -26,6 +22,5 @@ def remove(ui: Terminal, yes: bool, dry_run: bool) -> None:
     from clusterd.admin.arbiter.remove import remove_arbiter
 
     with ui.client() as client:
-        print(
-            ui, remove_arbiter(client, confirm=lambda text: confirm(printable(text), yes), dry_run=dry_run, report=ui)
-        )
+        outcome = remove_arbiter(client, confirm=lambda text: confirm(printable(text), yes), dry_run=dry_run, report=ui)
+    print_result(ui, outcome)

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
-
-if TYPE_CHECKING:
-    pass
 
 
 @command

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from clusterd.cli.declare import command
 from clusterd.cli.terminal import Terminal
-
-if TYPE_CHECKING:
-    pass
 
 
 @command

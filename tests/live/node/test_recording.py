@@ -52,6 +52,7 @@ def run(tmp_path: Path) -> Iterator[Callable[[str], tuple[int, Any]]]:
         node = [] if words[0] in ("lab", "--node") else ["--node", "1"]
         command = [sys.executable, "-m", "clusterd.cli.main", "--json", "--lab", lab, *node, *words]
         done = subprocess.run(command, cwd=ROOT, input=b"", capture_output=True, timeout=120, check=False)
+        assert done.stdout[-2:] in (b"", b"}\n"), (line, done.stdout[-200:])
         return done.returncode, json.loads(done.stdout.splitlines()[-1]) if done.stdout else {}
 
     yield run_line
