@@ -233,7 +233,7 @@ def test_wait_quorum_times_out_with_124(ctl: Ctl, node: ServedNode, tmp_path: Pa
     node.backend.quorate = False
     run = ctl("wait-quorum", "--timeout", "0.2", "--json")
     assert (run.status, run.json["error"]["code"]) == (124, "TIMEOUT")
-    assert "3 present" in run.err
+    assert "3 of 3 votes, 2 needed" in run.err
     run = ctl("--socket", str(tmp_path / "none"), "wait-quorum", "--timeout", "0.2")
     assert run.status == 124
     assert "no daemon is listening" in run.err

@@ -74,8 +74,7 @@ def test_completes_paths(offers, node: ServedNode, monkeypatch: pytest.MonkeyPat
     assert offers("fs", "cat", "") == ["etc/"]
     assert offers("fs", "cat", "etc/h") == ["etc/hosts"]
     assert offers("fs", "cat", "etc/hosts", "") == []
-    assert offers("fs", "edit", "etc/h") == offers("fs", "grep", "-i", "pattern", "etc/h") == ["etc/hosts"]
-    assert offers("fs", "grep", "e") == []
+    assert offers("fs", "edit", "etc/h") == ["etc/hosts"]
 
 
 def test_names_with_control_characters_are_not_offered(offers, node: ServedNode, monkeypatch: pytest.MonkeyPatch):

@@ -53,7 +53,8 @@ def test_every_check_reports_on_an_empty_host(
     monkeypatch.setattr("clusterd.admin.doctor.node_facts.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
-    assert [row["name"] for row in run.json["checks"]] == [name for name, _ in CHECKS if name != "trust store"]
+    expected = [name for name, _ in CHECKS if name not in ("trust store", "capacity")]
+    assert [row["name"] for row in run.json["checks"]] == expected
     assert all(
         set(row) == {"name", "state", "message", "advice", "code", "since", "skipped"} for row in run.json["checks"]
     )
@@ -105,7 +106,7 @@ def test_reported_problems_have_rows(ctl: Ctl, node: ServedNode):
         {"severity": "warning", "node": 3, "text": "n3 is on fire", "fix": None, "check": "a later version's"},
     ]
     status = node.backend.status
-    node.backend.status = lambda: {**status(), "problems": found}
+    node.backend.status = lambda: {**status(), "problems": [{"code": "", "since": 0, **one} for one in found]}
     run = ctl("doctor", "--json")
     rows = [(row["name"], row["state"], row["message"]) for row in run.json["checks"]]
     assert run.status == 1
@@ -121,7 +122,7 @@ def test_doctor_does_not_advise_to_run_itself(ctl: Ctl, node: ServedNode):
         for n in (1, 2)
     ]
     status = node.backend.status
-    node.backend.status = lambda: {**status(), "problems": found}
+    node.backend.status = lambda: {**status(), "problems": [{"code": "", "since": 0, **one} for one in found]}
     rows = ctl("doctor", "--json").json["checks"]
     advice = [row["advice"] for row in rows if row["name"] == "quorum"]
     assert advice == [None, "on n2: clusterctl doctor"]

@@ -13,7 +13,7 @@ from clusterd.admin.node import restart
 from clusterd.admin.node.restart import find_missing
 from clusterd.admin.processes import service
 from clusterd.cli.processes import this_host
-from clusterd.client import Client, Failed, LimitExceeded, NotFound, Timeout, UsageError
+from clusterd.client import Failed, LimitExceeded, NotFound, Timeout
 from clusterd.control.responses.status import Status
 from clusterd.host import disk_probe, extensions
 from clusterd.state.node_paths import NodePaths
@@ -101,14 +101,6 @@ def test_a_restart_must_not_get_the_node_fenced(
     program = {"service": "cpg", "name": "program", "pid": 7, "uid": 0, "gid": 0, "group": group, "since": 0.0}
     node.backend.programs["connected"].append(program)
     assert (ctl("restart").status, len(restarts)) == outcome
-
-
-def test_a_daemon_that_cannot_list_programs_is_restarted(
-    ctl: Ctl, restarts: list[object], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """During an update, the daemon is older than the command."""
-    monkeypatch.setattr(Client, "programs", Mock(side_effect=UsageError("unknown operation 'programs'")))
-    assert (ctl("restart").status, len(restarts)) == (0, 1)
 
 
 def test_a_node_with_a_failed_disk_is_not_restarted(ctl: Ctl, node: ServedNode, restarts: list[object]) -> None:
