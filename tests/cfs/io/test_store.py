@@ -382,7 +382,14 @@ def test_damaged_database_without_a_complete_log_is_not_rebuilt(real: RealDisk) 
     real.close()
     (database,) = real.root.glob("gen-*/tree.db")
     raw = bytearray(database.read_bytes())
-    raw[100] ^= 0xFF
+    raw[100] ^= 0xFF  # the first page has only the schema, which is known
+    database.write_bytes(raw)
+    image = real.open()
+    assert image.health is StoreHealth.OK and image.state.entries == tree(put("f")).image().entries
+    real.close()
+    (database,) = real.root.glob("gen-*/tree.db")
+    raw = bytearray(database.read_bytes())
+    raw[4096:] = bytes(len(raw) - 4096)
     database.write_bytes(raw)
     image = real.open()
     assert image.health is StoreHealth.DAMAGED
