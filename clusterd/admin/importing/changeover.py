@@ -32,15 +32,8 @@ class Changeover(ABC):
         if not self.is_cleared():
             yield from self._complete(Stage.READY)
             self.compare()
-            self.begin()  # from here on, this host has been changed
-            self.release_resources()
-            yield from self._complete(Stage.RELEASED)
-            self.stop_managers()
-            yield from self._complete(Stage.UNMANAGED)
-            self.stop_stacks()
-            self.describe()
-            yield from self._complete(Stage.STOPPED)
-            self.prepare()
+            if not self.has_stayed():
+                yield from self._switch()
             self.clear()
         self.lockstep.stage = Stage.STOPPED  # nodes that continue later need this report
         self.start_stack()
@@ -52,6 +45,21 @@ class Changeover(ABC):
         while not self.resume_management():
             yield []
         self.finish()
+
+    def has_stayed(self) -> bool:
+        """Return True if this host is still a part of a running cluster of the target stack, and need not switch."""
+        return False
+
+    def _switch(self) -> Iterator[list[NodeId]]:
+        self.begin()  # from here on, this host has been changed
+        self.release_resources()
+        yield from self._complete(Stage.RELEASED)
+        self.stop_managers()
+        yield from self._complete(Stage.UNMANAGED)
+        self.stop_stacks()
+        self.describe()
+        yield from self._complete(Stage.STOPPED)
+        self.prepare()
 
     def _complete(self, stage: Stage) -> Iterator[list[NodeId]]:
         """Report that this node has completed a stage, and wait until all other nodes have completed it too."""

@@ -66,6 +66,14 @@ class ToClusterd(HostChangeover):
         with Client(self.paths.socket, name="clusterctl") as client:
             return client.status()["store"]["revision"] > 0
 
+    def has_stayed(self) -> bool:
+        """Return True if a way back ended before this host gave up clusterd, and another node never began it.
+
+        That node goes on with the same store, which needs this host's copy to become writable.
+        """
+        has_begun_undo = self._last is not None and self._last.target != self.target and not self._last.cleared
+        return has_begun_undo and self.paths.config.exists() and self.is_late
+
     def describe(self) -> None:
         self._identity = self._identity or self._read_identity() or os.urandom(authkey.IDENTITY)
         self.lockstep.add_facts(

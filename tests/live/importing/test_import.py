@@ -252,6 +252,21 @@ def test_a_killed_way_back_continues_or_is_reversed(members: list[NamespaceHost]
             break
 
 
+def test_a_way_back_that_one_node_never_began_is_reversed(members: list[NamespaceHost]) -> None:
+    """The others must keep their stores, because a single one is not enough to become writable."""
+    for host in members:
+        provide_pmxcfs(host, {"corosync.conf": host.run("cat", "/etc/corosync/corosync.conf").stdout.encode()}, 20)
+    run_everywhere(members)
+    members[0].ctl("fs", "put", "written", "-", stdin="before")
+    for host in members[1:]:
+        host.run("sh", "-c", """echo '{"target": "corosync", "managers": []}' > /var/lib/clusterd/import""")
+    run_everywhere(members)
+    for host in members:
+        assert host.ctl("fs", "cat", "written").stdout == "before"
+        host.ctl("fs", "put", host.name, "-", stdin="after")
+        assert "already uses clusterd" in run_import(host).stdout
+
+
 def test_the_way_back_works_without_a_dead_node(members: list[NamespaceHost]) -> None:
     """The others have quorum without it. After its repair, it joins them with the same command."""
     run_everywhere(members)
