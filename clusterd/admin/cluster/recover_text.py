@@ -23,7 +23,7 @@ def describe_situation(
 ) -> Iterator[str]:
     """Yield the lines shown before the confirmation: nodes, possible losses and the plan.
 
-    nodes:   the configured nodes, to name those that sleep.
+    nodes:   the configured nodes, with their votes and modes.
     running: for each missing node, how long it may still run its guests, or "".
     """
     if not seen["needed"]:
@@ -59,6 +59,7 @@ def describe_situation(
             f"Make sure that {names} {_is(seen['missing'])} switched off and will stay off until reinstalled. "
             "A node that has only lost its connection is still running and may continue on its own."
         )
+        yield from _wrapped(_second_cluster(seen, nodes))
         for text in filter(None, running):
             yield from _wrapped(printable(f"{text[0].upper()}{text[1:]}."))
     if dry_run:
@@ -80,6 +81,20 @@ def _sleepers(nodes: Sequence[Node]) -> str:
     sleep, them = ("sleeps", "it") if len(names) == 1 else ("sleep", "them")
     text = f"{_joined(names)} only {sleep}, but would be removed too." if names else ""
     return text and f"{text} To keep {them}, {printable(suggest_waking(nodes))}."
+
+
+def _second_cluster(seen: Recovery, nodes: Sequence[Node]) -> str:
+    """Warn if the missing nodes would be quorate without the others, which no recovery can prevent."""
+    missing = {node["id"] for node in seen["missing"]}
+    voters = [node for node in nodes if node["votes"] and node["id"] in missing]
+    if 2 * sum(node["votes"] for node in voters) <= sum(node["votes"] for node in nodes):
+        return ""
+    names = _joined([node["name"] for node in voters])
+    if len(voters) == 1:
+        text = "has a majority of the votes. If it starts again, it is a second cluster, and runs its"
+    else:
+        text = "have a majority of the votes. If they start again, they are a second cluster, and run their"
+    return f"{names} {text} guests a second time."
 
 
 def _missing(missing: Missing) -> str:

@@ -40,6 +40,17 @@ def test_recover_says_how_to_keep_it(ctl: Ctl, node: ServedNode) -> None:
     assert f"would be removed too. To keep it, first run `{WAKE}`" in flat(ctl("recover", "--dry-run").out)
 
 
+@pytest.mark.parametrize(("own_votes", "is_warned"), [(0, True), (1, False)])
+def test_recover_warns_that_the_last_voter_would_be_a_second_cluster(
+    ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch, own_votes: int, is_warned: bool
+) -> None:
+    node.backend.lost, node.backend.members = [2, 3], [1]
+    first, *others = node.backend.nodes()["nodes"]
+    monkeypatch.setattr(node.backend, "nodes", lambda: {"nodes": [first | {"votes": own_votes}, *others]})
+    warning = "n2 has a majority of the votes. If it starts again, it is a second cluster, and runs its guests"
+    assert (warning in flat(ctl("recover", "--dry-run").out)) == is_warned
+
+
 def test_a_cluster_that_needs_no_recovery_does_not_mention_it(ctl: Ctl) -> None:
     assert "wake" not in ctl("recover", "--dry-run").out
 
