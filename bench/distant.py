@@ -29,7 +29,8 @@ class Distant(Wired):
 
     def close(self) -> None:
         try:
-            self.relay.close()
+            with networks.enter_namespace(self._wires.space(0)):
+                self.relay.close()
         finally:
             super().close()
 

@@ -26,16 +26,17 @@ _ORDER = struct.Struct("dd")  # the delay of one way, and the length of a stall 
 
 
 class Relay:
-    """Connects sites that are all the same distance apart. Their bridges last as long as the network namespace.
+    """Connects sites that are all the same distance apart.
 
     sites: an interface of the current network namespace -> the name of its site.
     """
 
     def __init__(self, sites: Mapping[str, str], round_trip: float) -> None:
         self._one_way = round_trip / 2
+        self._sites = sorted(set(sites.values()))
         with ExitStack() as opened:
             taps, lines = [], []
-            for site in sorted(set(sites.values())):
+            for site in self._sites:
                 taps.append(tap := os.open(TUN, os.O_RDWR))
                 opened.callback(os.close, tap)
                 fcntl.ioctl(tap, _TUNSETIFF, struct.pack("16sH22x", f"tap{site}".encode(), _TAP_WITHOUT_HEADER))
@@ -57,6 +58,7 @@ class Relay:
     def close(self) -> None:
         with self._process:
             self._process.kill()
+        networks.run(["ip", "-batch", "-"], "".join(f"link delete site{site}\n" for site in self._sites))
 
 
 def relay(taps: list[int]) -> None:

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.full, pytest.mark.needs("root")]
 
 ASK = """
 from clusterd.host.interfaces import list_addresses
-from clusterd.admin.discovery import find_clusters
+from clusterd.admin.cluster.discovery import find_clusters
 print(find_clusters(list_addresses(), 8006))
 """
 
