@@ -14,6 +14,7 @@ from clusterd.admin.node.node_guests import describe_running
 from clusterd.client import Client, Conflict, Failed, NoDaemon
 from clusterd.health.problems import gives_way
 from clusterd.health.quorum_hint import regain_quorum
+from transport.link.reasons import PathCode
 
 if TYPE_CHECKING:
     from clusterd.admin.processes.stopped_node import Repair, StoppedNode
@@ -83,7 +84,8 @@ def _recover_cluster(client: Client, operator: Operator, dry_run: bool) -> Outco
     plan = client.recovery()
     missing = {one["id"] for one in plan["missing"]}
     running = [describe_running(client, node) for node in status["nodes"] if node["id"] in missing]
-    situation = "\n".join(describe_situation(plan, dry_run, status["nodes"], running))
+    stopped = {path["peer"] for path in client.links()["links"] if path.get("reason_code") == PathCode.REFUSED}
+    situation = "\n".join(describe_situation(plan, dry_run, status["nodes"], running, stopped))
     if dry_run or not plan["needed"]:
         return Outcome(plan, situation)
     operator.note(situation)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 import time
-from collections.abc import Iterable, Iterator, Sequence, Sized
+from collections.abc import Container, Iterable, Iterator, Sequence, Sized
 from typing import TYPE_CHECKING
 
 from clusterd.text import is_asleep, join_names, plural, printable, suggest_waking
@@ -19,12 +19,13 @@ _NOTHING = "There is nothing to recover: a majority of the nodes is online and s
 
 
 def describe_situation(
-    seen: Recovery, dry_run: bool, nodes: Sequence[Node] = (), running: Iterable[str] = ()
+    seen: Recovery, dry_run: bool, nodes: Sequence[Node], running: Iterable[str], stopped: Container[int]
 ) -> Iterator[str]:
     """Yield the lines shown before the confirmation: nodes, possible losses and the plan.
 
     nodes:   the configured nodes, with their votes and modes.
     running: for each missing node, how long it may still run its guests, or "".
+    stopped: the ids of the nodes whose hosts answer, but have no daemon.
     """
     if not seen["needed"]:
         yield _NOTHING
@@ -43,7 +44,9 @@ def describe_situation(
     for copy in seen["copies"]:
         yield from _wrapped(_copy(copy, seen), "  online   ", " " * 11)
     yield ""
-    for paragraph in filter(None, (_damage(seen), _loss(seen), _revival(seen), _sleepers(nodes))):
+    for paragraph in filter(
+        None, (_damage(seen), _loss(seen), _revival(seen), _sleepers(nodes), _stopped(seen, stopped))
+    ):
         yield from _wrapped(paragraph)
         yield ""
     if obstacle := printable(find_obstacle(seen)):
@@ -81,6 +84,13 @@ def _sleepers(nodes: Sequence[Node]) -> str:
     sleep, them = ("sleeps", "it") if len(names) == 1 else ("sleep", "them")
     text = f"{_joined(names)} only {sleep}, but would be removed too." if names else ""
     return text and f"{text} To keep {them}, {printable(suggest_waking(nodes))}."
+
+
+def _stopped(seen: Recovery, stopped: Container[int]) -> str:
+    """Name the missing nodes that may only need their daemon. They are no obstacle: they may have been reinstalled."""
+    nodes = [node for node in seen["missing"] if node["id"] in stopped]
+    text = f"{_names(nodes)} {'answers' if len(nodes) == 1 else 'answer'}" if nodes else ""
+    return text and f"{text}, but clusterd is not running there. Before you recover, try `clusterctl start` there."
 
 
 def _second_cluster(seen: Recovery, nodes: Sequence[Node]) -> str:

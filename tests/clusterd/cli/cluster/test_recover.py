@@ -34,6 +34,14 @@ def test_healthy_cluster_needs_no_recovery(ctl: Ctl, node: ServedNode) -> None:
     assert recovered(node) == []
 
 
+def test_hosts_that_only_lack_their_daemon_are_named(lost: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
+    assert "clusterctl start" not in lost("recover", "--dry-run").out
+    links = node.backend.links()
+    links["links"][-1] |= {"state": "down", "reason_code": "refused"}
+    monkeypatch.setattr(node.backend, "links", lambda: links)
+    assert "n3 answers, but clusterd is not running there" in " ".join(lost("recover", "--dry-run").out.split())
+
+
 def test_dry_run_prints_plan_and_changes_nothing(lost: Ctl, node: ServedNode) -> None:
     """The dry run shows the nodes, possible losses and the plan in 80 columns."""
     shown = lost("recover", "--dry-run")
