@@ -26,7 +26,7 @@ _LINK = struct.Struct("=BxHiII")  # struct ifinfomsg
 _ADDRESS = struct.Struct("=BBBBI")  # struct ifaddrmsg
 _ATTRIBUTE = struct.Struct("=HH")
 _IFLA_NAME, _IFLA_MTU, _IFA_ADDRESS, _IFA_LOCAL = 3, 4, 1, 2
-_LOOPBACK = 0x8
+_LOOPBACK, _RUNNING = 0x8, 0x40
 _IFA_F_TEMPORARY = 0x1  # for IPv4, this bit marks a secondary address
 
 
@@ -40,6 +40,7 @@ class InterfaceAddress(NamedTuple):
                addresses of other nodes.
     loopback:  True if the interface is a loopback device.
     temporary: True for an IPv6 privacy address, which the kernel replaces within days (RFC 8981).
+    up:        False if the interface is switched off, or has no carrier.
     """
 
     interface: str
@@ -48,6 +49,7 @@ class InterfaceAddress(NamedTuple):
     mtu: int = 0
     loopback: bool = False
     temporary: bool = False
+    up: bool = True
 
     @property
     def network(self) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
@@ -64,23 +66,24 @@ def list_addresses() -> list[InterfaceAddress]:
     """Return all addresses of this host, in the kernel's order. Raises OSError."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE) as kernel:
         kernel.settimeout(1.0)  # only a safeguard, because the kernel replies immediately
-        links: dict[int, tuple[str, int, bool]] = {}
+        links: dict[int, tuple[str, int, int]] = {}
         for body in _dump(kernel, _GETLINK, _NEWLINK):
             _, _, index, flags, _ = _LINK.unpack_from(body)
             found = _attributes(body[_LINK.size :])
             name = found.get(_IFLA_NAME, b"").rstrip(b"\0").decode(errors="replace")
-            links[index] = (name, int.from_bytes(found.get(_IFLA_MTU, b""), sys.byteorder), bool(flags & _LOOPBACK))
+            links[index] = (name, int.from_bytes(found.get(_IFLA_MTU, b""), sys.byteorder), flags)
         addresses = []
         for body in _dump(kernel, _GETADDR, _NEWADDR):
             _, prefix, flags, _, index = _ADDRESS.unpack_from(body)
             found = _attributes(body[_ADDRESS.size :])
             packed = found.get(_IFA_LOCAL, found.get(_IFA_ADDRESS, b""))
             if len(packed) in (4, 16) and index in links:
-                name, mtu, loopback = links[index]
+                name, mtu, state = links[index]
+                loopback, up = bool(state & _LOOPBACK), bool(state & _RUNNING)
                 ip = ipaddress.ip_address(packed)
                 scope = f"%{name}" if ip.is_link_local and ip.version == 6 else ""
                 temporary = ip.version == 6 and bool(flags & _IFA_F_TEMPORARY)
-                addresses.append(InterfaceAddress(name, f"{ip}{scope}", prefix, mtu, loopback, temporary))
+                addresses.append(InterfaceAddress(name, f"{ip}{scope}", prefix, mtu, loopback, temporary, up))
     return addresses
 
 

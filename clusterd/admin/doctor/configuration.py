@@ -85,9 +85,9 @@ def host_name(facts: NodeFacts) -> Result:
 
 
 def addresses(facts: NodeFacts) -> Result:
-    """Check that host names in the nodelist resolve, and that this node's addresses belong to this host."""
+    """Check that host names in the nodelist resolve, and that this node's addresses are on interfaces that are up."""
     from clusterd.config.values import parse_ip
-    from clusterd.host import resolver
+    from clusterd.host import interfaces, resolver
 
     config = facts.config
     if config is None:
@@ -103,6 +103,12 @@ def addresses(facts: NodeFacts) -> Result:
         if not resolver.is_local(parse_ip(text) or known[text]):
             advice = "Add the address to this host, or correct the nodelist"
             return problem(f"link {link}: this host does not have the address {printable(text)}", advice)
+    down = {one.ip: one.interface for one in interfaces.list_addresses() if not one.up}
+    for link, text in sorted(own.items()):
+        if name := printable(down.get(str(parse_ip(text) or known[text]), "")):
+            return warning(
+                f"link {link}: {name} is down on this host", f"Check its cable, or run ip link set {name} up"
+            )
     if names:
         resolved = ", ".join(f"{name} ({known[name]})" for name in sorted(names))
         text = f"the nodelist contains host names: {printable(resolved)}"

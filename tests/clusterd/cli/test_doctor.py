@@ -18,7 +18,7 @@ from clusterd.admin.doctor.run import CHECKS
 from clusterd.admin.processes import service
 from clusterd.cli.terminal import Terminal
 from clusterd.config import authkey
-from clusterd.host import disk_probe, sockets
+from clusterd.host import disk_probe, interfaces, sockets
 from clusterd.jobs import certificate_renewal
 from clusterd.mount import mounting
 from clusterd.state.config_files import DaemonOptions
@@ -184,6 +184,13 @@ def test_address_of_another_host(tmp_path: Path):
     )
     unknown = configuration.addresses(patient(tmp_path, CONFIG.replace("127.77.1.2\n", "no-such.invalid\n")))
     assert (shown(unknown)["state"], shown(unknown)["message"]) == ("problem", "cannot resolve no-such.invalid")
+
+
+def test_address_on_an_interface_that_is_down(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    down = interfaces.InterfaceAddress("eth1", "127.77.1.1", 24, up=False)
+    monkeypatch.setattr(interfaces, "list_addresses", lambda: [down])
+    found = configuration.addresses(patient(tmp_path))
+    assert state_and_message(found) == ("warning", "link 1: eth1 is down on this host")
 
 
 def test_port_used_by_another_process(tmp_path: Path):
