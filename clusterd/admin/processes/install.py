@@ -237,7 +237,8 @@ _COMPLETION = {
 
 def _texts(target: InstallTarget, scripts: dict[str, str]) -> Iterator[tuple[Path, str]]:
     """Yield (installed path, content) for each systemd unit, completion script, and file for other programs."""
-    yield from update_tools.list_files(target.prefix / "bin")
+    if target.staging or not (PACKAGED / "current").exists():  # otherwise they belong to the Debian package
+        yield from update_tools.list_files(target.prefix / "bin")
     for unit in _units():
         yield Path("/etc/systemd/system", unit.name), unit.read_text().replace("@BINDIR@", str(target.programs))
     for shell, script in scripts.items():

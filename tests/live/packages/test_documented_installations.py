@@ -131,6 +131,9 @@ def test_from_the_sources_through_an_update_to_the_package(host: NamespaceHost, 
     wait_until(lambda: is_complete(host))
     assert json.loads(follow(host, "clusterctl status --json"))["node"]["version"] == __version__
     assert follow(host, "command -v clusterctl\ncat /etc/pve/file") == "/usr/bin/clusterctl\nkept\n"
+    assert " /etc/" not in follow(
+        host, "dpkg --verify clusterd"
+    )  # such as the rule that spares guests from needrestart
 
 
 def test_with_pip(host: NamespaceHost, tmp_path: Path) -> None:

@@ -95,3 +95,14 @@ def test_only_root_can_install(monkeypatch: pytest.MonkeyPatch, target: InstallT
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     with pytest.raises(Denied):
         install.install(InstallTarget(Path("/usr/local")), manual_pages.write_pages, {}, lambda _: None)
+
+
+def test_an_installation_from_the_sources_leaves_the_files_of_a_package_alone(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    """If `uninstall` removed them, needrestart would switch off the guests of the package's node."""
+    monkeypatch.setattr(install, "PACKAGED", tmp_path)
+    rules, target = Path("/etc/needrestart/conf.d/clusterd.conf"), InstallTarget(Path("/usr/local"))
+    assert rules in dict(install._texts(target, {}))
+    (tmp_path / "current").mkdir()
+    assert rules not in dict(install._texts(target, {}))
