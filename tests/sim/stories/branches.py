@@ -137,6 +137,7 @@ class Section:
         self._second = 0
         self.left = False  # this copy has had its failure and leaves the section
         self.inside = False
+        self.has_crashed = False
 
     def __enter__(self) -> Self:
         counted = self._fork.copy() if not self._fork.is_copy else BranchResult()
@@ -172,7 +173,11 @@ class Section:
                 self._fork.finish_story(error)
             if error is None:
                 self._fork.finish(BranchResult(ways=self._ways))
-        return isinstance(error, LeaveSection)
+        # Between the two crashes of a pair, the block goes on without a node. Promises must hold, its script need not.
+        is_off_script = (
+            self.has_crashed and self._second > 0 and isinstance(error, Violation) and error.promise == "story"
+        )
+        return is_off_script or isinstance(error, LeaveSection)
 
     def step(self, ways: int, text: Callable[[int], str]) -> int | None:
         """Count a step, and return the failure it has in this process, or None if it succeeds."""
@@ -270,6 +275,7 @@ class Crashes:
                 if name == "receive" and self._received == before:
                     self._stretch.set_last_step(0)
                 return
+            self._stretch.has_crashed = True
             victim, power, after = nodes[way // 4], way % 4 >= 2, bool(way % 2)
             if not after:
                 self._crash(victim, power)
