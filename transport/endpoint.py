@@ -205,6 +205,8 @@ class Endpoint:
 
     def _on_probe(self, link: LinkId, source: Address, data: bytes, now: float) -> None:
         """Report an unauthenticated network measurement datagram as a ProbeReceived event."""
+        if data == PREFIX:  # a joining host opens its own firewall with it
+            return
         if self.accepts_probes and len(self.events) < MAX_PROBE_EVENTS:
             self.events.append(ProbeReceived(link, source, data, now))
         else:

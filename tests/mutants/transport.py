@@ -160,6 +160,15 @@ MUTANTS: list[Mutant] = [
         harness="test:transport/link/test_fragments.py::test_fragments_of_different_senders_are_not_mixed",
     ),
     Mutant(
+        "late-answers-are-not-verified",
+        "transport/probe/service.py",
+        " and self._ended[probe.run][0].verify(data)\n",
+        "\n",
+        "X1",
+        "A forged answer to a finished measurement passes as authentic.",
+        harness="test:transport/probe/test_strangers.py::test_late_answers_are_recognized",
+    ),
+    Mutant(
         "excluded-one-lease-too-early",
         EXCLUSION,
         "        return max(waits) + exclusion if",

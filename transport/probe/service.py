@@ -18,7 +18,7 @@ from transport.errors import QueueFull, WireError
 from transport.ids import LinkId
 from transport.link.events import Address
 from transport.probe.listener import Listener
-from transport.probe.prober import ProbePath, Prober
+from transport.probe.prober import SILENCE, ProbePath, Prober
 from transport.probe.wire import COUNT, SIZE, Probe, Secret
 
 MAX_LISTENERS = 64
@@ -40,12 +40,13 @@ class ProbeService:
         self._done = done
         self._listeners: dict[bytes, Listener] = {}
         self._probers: dict[int, Prober] = {}
+        self._ended: dict[int, tuple[Secret, float]] = {}  # run -> its secret, and until when answers may still arrive
         self._out: deque[Sent] = deque()
 
     @property
     def is_active(self) -> bool:
-        """True while a listener or a prober is active and datagrams may therefore arrive."""
-        return bool(self._listeners or self._probers)
+        """True while datagrams may arrive: a listener or a prober is active, or a prober has just finished."""
+        return bool(self._listeners or self._probers or self._ended)
 
     def start_listener(self, secret: bytes, until: float) -> Listener:
         """Start answering requests that are signed with `secret`, and return the listener.
@@ -94,7 +95,9 @@ class ProbeService:
                 self._out.append((link, source, answers))
             return True
         prober = self._probers.get(probe.run)
-        if prober is None or prober.secret.check_id != probe.check or not prober.secret.verify(data):
+        if prober is None:  # the first answer of a train ends a measurement, while the others are still on their way
+            return probe.run in self._ended and self._ended[probe.run][0].verify(data)
+        if prober.secret.check_id != probe.check or not prober.secret.verify(data):
             return False
         prober.receive(probe, len(data), now)
         return True
@@ -112,15 +115,18 @@ class ProbeService:
 
     def next_timeout(self) -> float | None:
         probers, listeners = self._probers.values(), self._listeners.values()
-        return earliest(*(prober.due for prober in probers), *(listener.until for listener in listeners))
+        ends = (until for _, until in self._ended.values())
+        return earliest(*(prober.due for prober in probers), *(listener.until for listener in listeners), *ends)
 
     def handle_timeout(self, now: float) -> None:
         """Send requests that are due, and remove finished measurements and expired listeners."""
+        self._ended = {run: ended for run, ended in self._ended.items() if now < ended[1]}
         for prober in list(self._probers.values()):
             for run in prober.handle_timeout(now):
                 self._out.append((prober.way.link, prober.way.address, run))
             if prober.done:
                 self.cancel_probe(prober)
+                self._ended[prober.run] = (prober.secret, now + SILENCE)
                 self._done(prober)
         for listener in [each for each in self._listeners.values() if now >= each.until]:
             self.stop_listener(listener)

@@ -117,6 +117,19 @@ def test_messages_and_datagrams_pass_through_a_node():
     assert dropped.malformed == before + 1 + 1000 - MAX_PROBE_EVENTS
 
 
+@pytest.mark.parametrize("measuring", [False, True])
+def test_the_datagram_that_opens_a_firewall_is_not_counted(measuring: bool):
+    """A joining host sends it to every member, so it must not look like an attack."""
+    memory = MemoryCluster(2)
+    memory.run(2.0)
+    host = memory.hosts[2]
+    host.node.endpoint.accepts_probes = measuring
+    before = host.node.endpoint.security.dropped.malformed
+    memory.run_action(2, lambda: host.node.receive([(0, ("10.0.0.9", 5405), b"\xf0")], memory.now))
+    assert host.node.endpoint.security.dropped.malformed == before
+    assert not [event for event in host.events if isinstance(event, ProbeReceived)]
+
+
 def test_malformed_messages_are_refused():
     """Messages that are too short or too long, and an excessive duration, raise an error."""
     good = ListenRequest(bytes(SECRET), 5)

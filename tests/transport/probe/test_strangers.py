@@ -112,3 +112,15 @@ def test_requests_are_not_answered_after_the_check():
     desk = listening()
     desk.handle_timeout(1010.0)
     assert not desk.receive(0, HERE, make_request(), 1010.0)
+
+
+def test_late_answers_are_recognized():
+    """The first answer of the last train ends a measurement. The others are still recognized, but only for a while."""
+    wires = Wires(back=Direction(delay=lambda n: 0.0002 + n * 1e-6))
+    wires.measure()
+    ended, last = wires.now, wires.back.seen[-1]
+    assert wires.asking.receive(0, THERE, last, ended)
+    assert not wires.asking.receive(0, THERE, last[:-1] + bytes((last[-1] ^ 1,)), ended)
+    wires.run_until(lambda: not wires.asking.is_active)
+    assert wires.rejected == 0 and not wires.found
+    assert wires.now <= ended + 1.0 and not wires.asking.receive(0, THERE, last, wires.now)

@@ -48,6 +48,8 @@ class Wires:
         self.answering = ProbeService(entropy_of("answering"), self._on_result)
         self._queue: list[tuple[float, int, Callable[[], object]]] = []
         self._count = 0
+        self.rejected = 0
+        """The number of datagrams that a host did not recognize."""
 
     def _on_result(self, prober: Prober) -> None:
         self.found.append(prober.result())
@@ -55,8 +57,12 @@ class Wires:
     def measure(self, seconds: float = 1.0, largest: int = 1500, secret: bytes = SECRET) -> PathMeasurement:
         self.answering.start_listener(SECRET, self.now + 90.0)
         self.asking.start_probe(ProbePath("there", 0, THERE, largest), secret, seconds, self.now)
+        self.run_until(lambda: self.found)
+        return self.found.pop()
+
+    def run_until(self, condition: Callable[[], object]) -> None:
         begun = self.now
-        while not self.found:
+        while not condition():
             self._transmit_all()
             times = [t for t in (self.asking.next_timeout(), self.answering.next_timeout()) if t is not None]
             self.now = max(self.now, min([*times, *(when for when, _, _ in self._queue[:1])]))
@@ -65,7 +71,6 @@ class Wires:
                 heapq.heappop(self._queue)[2]()
             self.asking.handle_timeout(self.now)
             self.answering.handle_timeout(self.now)
-        return self.found.pop()
 
     def _transmit_all(self) -> None:
         for desk, way, other, source in (
@@ -82,7 +87,7 @@ class Wires:
                         self.at(self.now + way.delay(number), partial(self._arrive, other, source, data))
 
     def _arrive(self, desk: ProbeService, source: tuple[str, int], data: bytes) -> None:
-        desk.receive(0, source, data, self.now)
+        self.rejected += not desk.receive(0, source, data, self.now)
 
     def at(self, when: float, what: Callable[[], object]) -> None:
         """Call `what` at a given time."""
