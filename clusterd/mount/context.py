@@ -89,9 +89,9 @@ class Core:
         assert root is not None
         self.nodes = Nodes(root, self._on_retired)
         self.retries = Retries()
-        self.handles = Handles(self.nodes, self.mirror, caller, self.retries, self.change)
-        self.drafts = Drafts(self)
         self.out: deque[Output] = deque()
+        self.handles = Handles(self.nodes, self.mirror, caller, self.retries, self.change, self.out.append)
+        self.drafts = Drafts(self)
         self.batches = Batches(self.out.append, self.new_number)
         self.changes: dict[int, tuple[Callable[[Result], None], int, bool]] = {}
         self.fetches: dict[int, Callable[[bytes | None], None]] = {}

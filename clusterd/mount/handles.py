@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from cfs.limits import INLINE_BYTES, MIB
-from clusterd.mount.events import Failure
+from clusterd.mount.events import Failure, LogLine
 from clusterd.mount.fuse.replies import Opened
 from clusterd.mount.mirror import File, Mirror
 from clusterd.mount.nodes import Inode, Nodes
@@ -89,6 +89,7 @@ class Handles:
     """Manages all open files.
 
     change: a function that applies a change to the tree. It calls back with the result once the mirror is up to date.
+    log:    receives a line for each file whose writes could not be committed.
     """
 
     def __init__(
@@ -98,11 +99,13 @@ class Handles:
         caller: Caller,
         retries: Retries,
         change: Callable[[Part, Callable[[Result], None]], None],
+        log: Callable[[LogLine], None],
     ) -> None:
         self._nodes = nodes
         self._mirror = mirror
         self._caller = caller
         self._change = change
+        self._log = log
         self._open: dict[int, Handle] = {}
         self._retries = retries
         self._reserved: dict[str, set[int]] = {}  # path -> threads
@@ -201,7 +204,7 @@ class Handles:
     def release(self, handle: Handle) -> None:
         """Free a handle after its last descriptor has been closed.
 
-        Any remaining writes are committed first. If that fails, the error is not reported.
+        Any remaining writes are committed first. If that fails, the error is only logged.
         """
         if handle.committing:
             handle.waiting.append(lambda: self.release(handle))
@@ -214,6 +217,10 @@ class Handles:
         if self._open.pop(handle.number, None) is None:
             return
         node = handle.node
+        if handle.failed and handle.buffer is not None and handle.buffer.changed:  # shells ignore errors of close(2)
+            unknown = "may not have been saved: the cluster did not answer"
+            why = unknown if handle.failed == errno.ETIMEDOUT else f"not saved: {os.strerror(handle.failed)}"
+            self._log(LogLine(f"{node.path}: write {why}"))
         if handle.cached:
             node.readers -= 1
         elif handle.buffer is not None:

@@ -12,7 +12,7 @@ from random import Random
 import pytest
 
 from cfs.limits import MIB
-from clusterd.mount.events import Fetch, KernelChange, Notice
+from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice
 from clusterd.mount.fuse import requests
 from clusterd.mount.fuse.replies import Notification
 from tests.cfs.building import mkdir, put
@@ -74,7 +74,7 @@ class Watched(Mount):
     answers: dict[int, int]
 
     def _on_output(self, output: object) -> None:
-        if not isinstance(output, KernelChange | Fetch | Notice | Notification):
+        if not isinstance(output, KernelChange | Fetch | LogLine | Notice | Notification):
             head = output if isinstance(output, bytes) else output[0]  # type: ignore[index]
             (unique,) = struct.unpack_from("=Q", head, 8)
             self.answers[unique] = self.answers.get(unique, 0) + 1

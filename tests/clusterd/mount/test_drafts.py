@@ -323,7 +323,10 @@ def test_an_unknown_outcome_ends_the_draft(store: Store, renamed: bool) -> None:
     mount.pump()
     mount.wait()
     assert ([end.errno for end in ends], mount.held) == ([errno.EIO], [])
-    assert mount.log == [f"{DRAFT}: temporary file may be lost: the cluster did not answer"]
+    assert mount.log == [
+        f"{DRAFT}: temporary file may be lost: the cluster did not answer",
+        f"{DRAFT}: write not saved: Input/output error",
+    ]
 
 
 def test_writes_fail_if_the_saved_draft_cannot_be_shown(store: Store) -> None:

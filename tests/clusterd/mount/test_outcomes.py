@@ -63,6 +63,21 @@ def test_each_call_reports_what_the_daemon_client_knows(mount: Mount, name: str,
     assert [end.errno for end in ends] == [number]
 
 
+@pytest.mark.parametrize(
+    ("number", "line"),
+    [
+        (errno.EROFS, "file: write not saved: Read-only file system"),
+        (errno.ETIMEDOUT, "file: write may not have been saved: the cluster did not answer"),
+    ],
+)
+def test_a_failed_write_is_logged_once(mount: Mount, number: int, line: str) -> None:
+    """Shells ignore the error of `close`, so the log may be its only trace."""
+    mount.held = []
+    begun(mount, CALLS["replace"](mount))
+    fail(mount, number)
+    assert mount.log == [line]
+
+
 @pytest.mark.parametrize("name", CALLS)
 def test_an_acknowledged_change_is_not_refused_if_the_daemon_dies_before_showing_it(mount: Mount, name: str) -> None:
     call = CALLS[name](mount)
