@@ -72,7 +72,7 @@ def create_here(
     def get_password(known_names: Collection[str], is_new: bool) -> str:
         if password_file is None and not (can_ask and is_new):
             return ""
-        prompt = "New password for adding nodes (empty: one-time tokens only)"
+        prompt = "New password for web logins and new nodes (empty: one-time secrets only)"
         return read_new_password(password_file, prompt, known_names)
 
     result = create_cluster(

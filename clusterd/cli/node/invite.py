@@ -75,14 +75,17 @@ def info(ui: Terminal, address: str | None, port: int | None) -> None:
 @click.option("--remove", is_flag=True, help="remove the password, leaving only one-time tokens")
 @options.dry_run
 def password(ui: Terminal, password_file: str | None, remove: bool, dry_run: bool) -> None:
-    """Set the password for adding nodes."""
+    """Set the cluster's password.
+
+    It admits new nodes, and logs in to the web interface as `admin`.
+    """
     from clusterd.admin.node.invite import remove_password, set_password
 
     with ui.client() as client:
         if remove:
             result = remove_password(client, dry_run=dry_run)
         else:
-            read = partial(read_new_password, password_file, "New password for adding nodes")
+            read = partial(read_new_password, password_file, "New password for web logins and new nodes")
             result = set_password(client, read, dry_run=dry_run)
     if not remove:
         text = describe_password(result, dry_run)
