@@ -67,7 +67,7 @@ class Parts:
         self.standby = Standby(context, self.device)
         would_help = self.predictor.would_write_without_failed_disks
         self.give_way = GiveWay(context, self.device, self.standby, would_help, now)
-        self.shutdown = Shutdown(context, self.device, self.give_way, self.sleep, self.events)
+        self.shutdown = Shutdown(context, self.device, self.give_way, self.sleep, self.events, now)
         self.services: dict[int, Service] = {
             GROUPS: self.groups,  # first, because corosync reports departed members before the verdict
             QUORUM: self.votequorum,

@@ -4,7 +4,7 @@ The nodes exchange notices outside the ring, so a shutdown needs no quorum, ring
 next boot is like one after a power failure. Each node passes through these stages:
 
     GUESTS   It refuses writes, so no guest can start or move. It keeps its quorum, which protected guests need.
-    IDLE     Its guests are off, and its pending writes have ended.
+    IDLE     Its guests are off, its pending writes have ended, and its process has not just started.
     CLOSED   All nodes are idle. It gives up its quorum and its arbiter, so that no smaller ring can change the votes.
     OFF      All nodes are closed. It leaves the ring, and its host powers off.
 
@@ -34,6 +34,8 @@ RESERVE = 10.0
 """Seconds before the deadline at which the remaining guests are switched off. It is at most a third of the time."""
 SILENCE = 2.0
 """Seconds, plus the token timeout, after which a silent peer is not waited for. By then it is outside the ring."""
+STARTUP = 2.0
+"""Seconds after its start in which a process is not idle, because it may not have heard of its guests and peers yet."""
 FIRST_BYTE = b"\x63"
 _HEAD = FIRST_BYTE + b"\x01"  # with the version
 _NOTICE = struct.Struct("!BIQQIII")  # stage, rank, stamp, echo, and the milliseconds until the three times
@@ -75,7 +77,13 @@ class Shutdown:
     """
 
     def __init__(
-        self, context: NodeContext, device: NodeDevice, give_way: GiveWay, sleep: Sleep, events: deque[NodeEvent]
+        self,
+        context: NodeContext,
+        device: NodeDevice,
+        give_way: GiveWay,
+        sleep: Sleep,
+        events: deque[NodeEvent],
+        now: float,
     ) -> None:
         self._context = context
         self._device = device
@@ -88,6 +96,7 @@ class Shutdown:
         self.deadline = inf
         self._hurry_at = inf  # from then on, a slow guest no longer keeps the others from shutting down
         self._late_at = inf
+        self._informed_at = now + STARTUP
         self._peers: dict[NodeId, _Peer] = {}
         self._notice_at, self._progress_at = inf, -inf
 
@@ -168,7 +177,7 @@ class Shutdown:
         """Enter all stages that are due. slowest: the lowest stage of the peers that this node waits for."""
         context = self._context
         if self.stage < Stage.CLOSED:
-            is_idle = not self._rank and not context.replica.has_pending
+            is_idle = now >= self._informed_at and not self._rank and not context.replica.has_pending
             self.stage = Stage.IDLE if is_idle else Stage.GUESTS
             if (is_idle and slowest >= Stage.IDLE) or now >= (self._late_at + self.deadline) / 2:
                 self.stage = Stage.CLOSED

@@ -23,6 +23,13 @@ MUTANTS: list[Mutant] = [
     ),
     _mutant("ignores-own-guests", "not self._rank and ", "", "A host stops before its guests.", IN_ORDER),
     _mutant(
+        "is-idle-at-its-start",
+        "now >= self._informed_at and ",
+        "",
+        "After a restart of its daemon, a host stops before its guests.",
+        "a_shutdown_waits_for_the_guests_of_a_daemon_that_restarts",
+    ),
+    _mutant(
         "ignores-other-guests",
         "is_idle and slowest >= Stage.IDLE",
         "is_idle",
@@ -159,8 +166,8 @@ MUTANTS: list[Mutant] = [
         "clusterd/node/shutdown.py",
         "context.endpoint.srp.set_withdrawn(True, now)",
         "pass",
-        "Q3",
-        "A host that hangs while it powers off blocks those that boot.",
+        "story",
+        "A host that hangs while it powers off joins the ring of those that boot.",
         harness="story:test_a_host_that_boots_is_not_stopped_by_one_that_is_still_powering_off",
     ),
     _mutant(

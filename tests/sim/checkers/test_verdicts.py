@@ -82,6 +82,15 @@ def test_votequorums_rules_pass() -> None:
     assert nodes.judge.barriers == 5
 
 
+def test_a_member_that_abstains_passes() -> None:
+    """During a shutdown, a node may give up its quorum before the next ring forms."""
+    nodes = Nodes(3)
+    nodes.ring(1, 2, 3)
+    nodes.services[1].on_shutdown(0.0)
+    nodes.ring(1, 2)
+    assert [nodes.services[node].quorate(0.0) for node in (1, 2)] == [False, True]
+
+
 def test_a_threshold_that_is_too_low_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """The threshold is more than half of the expected votes."""
     nodes = Nodes(3)

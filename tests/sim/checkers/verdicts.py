@@ -286,7 +286,8 @@ class Follower:
         if self.model.activate(infos, newest, ahead):
             self._multicasts.append(self._message(self.model.info()))
         self._syncing = False
-        if not ahead:  # it counts by its own configuration, until the others agree to that
+        # A node that is ahead counts by its own configuration. One that abstains is not quorate, whatever it counts.
+        if not ahead and not self.model.abstaining:
             self._run.check_numbers(self.me, self._ring, self.model.numbers())
 
     def _receive(self, sender: NodeId, payload: bytes, now: float) -> None:

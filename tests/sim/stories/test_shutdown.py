@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterd.control.codes import STOP_RANK_KEY
-from clusterd.node.shutdown import Shutdown, Stage
+from clusterd.node.shutdown import STARTUP, Shutdown, Stage
 from tests.sim.checkers.changes import REFUSED
 from tests.sim.history import ACKED
 from tests.sim.stories.language import StoryCluster
@@ -15,6 +15,13 @@ from tests.sim.stories.test_sleep import asleep, cluster, votes
 from transport.ids import NodeId
 
 full = pytest.mark.full
+
+
+def started(s: StoryCluster) -> StoryCluster:
+    """Return the cluster once its nodes no longer delay a shutdown because they have just started."""
+    s.formed()
+    s.run(STARTUP)
+    return s
 
 
 def begin(s: StoryCluster, node: NodeId, seconds: float = 60.0) -> None:
@@ -33,6 +40,12 @@ def part(s: StoryCluster, node: NodeId) -> Shutdown:
     return running.shutdown
 
 
+def members(s: StoryCluster, node: NodeId) -> tuple[NodeId, ...]:
+    running = s.stage.hosts[node].node
+    assert running is not None
+    return tuple(running.endpoint.srp.members)
+
+
 def off(s: StoryCluster) -> set[NodeId]:
     return {host.me for host in s.stage.hosts.values() if host.powered_off_at is not None and not host.up}
 
@@ -42,8 +55,7 @@ def powered_off(s: StoryCluster, *nodes: NodeId, within: float = 1.0) -> None:
 
 
 def test_a_shutdown_ends_writes_first_and_hosts_last(story: Story) -> None:
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     set_rank(s, 2, 5)
     set_rank(s, 3, 2)
     begin(s, 1)
@@ -59,9 +71,26 @@ def test_a_shutdown_ends_writes_first_and_hosts_last(story: Story) -> None:
     s.formed(2, 3)
 
 
+@pytest.mark.slow
+def test_a_shutdown_waits_for_the_guests_of_a_daemon_that_restarts(story: Story) -> None:
+    """The new process hears of the shutdown before it hears of its guests."""
+    s = started(story(3))
+    set_rank(s, 2, 5)
+    begin(s, 1)
+    s.run(0.3)
+    s.leave(2)
+    s.start(2)
+    s.run(1.0)
+    assert (off(s), part(s, 2).is_active) == (set(), True)
+    set_rank(s, 2, 5)
+    s.run(2.0)
+    assert (off(s), s.quorate()) == (set(), {1, 2, 3})
+    set_rank(s, 2, 0)
+    powered_off(s, 1, 2, 3)
+
+
 def test_a_shutdown_waits_for_a_pending_write(story: Story) -> None:
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     s.hang_disk(1, 2, 3)
     call = s.write(2, "pending")
     begin(s, 1)
@@ -73,8 +102,7 @@ def test_a_shutdown_waits_for_a_pending_write(story: Story) -> None:
 
 @pytest.mark.slow
 def test_a_shutdown_keeps_its_deadline_despite_a_guest(story: Story) -> None:
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     set_rank(s, 2, 5)
     begin(s, 1, 6.0)
     s.run(2.1)
@@ -86,8 +114,7 @@ def test_a_shutdown_keeps_its_deadline_despite_a_guest(story: Story) -> None:
 
 @full
 def test_a_shutdown_keeps_its_deadline_despite_a_node_that_has_just_failed(story: Story) -> None:
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     s.power_off(3)
     begin(s, 1, 1.5)
     s.until(lambda: off(s) >= {1, 2}, "the others to power off", within=1.9)
@@ -108,8 +135,7 @@ def test_no_vote_returns_during_a_shutdown(story: Story) -> None:
 
 @full
 def test_the_configuration_cannot_be_changed_during_a_shutdown(story: Story) -> None:
-    s = story(3, administered=("votes",))
-    s.formed()
+    s = started(story(3, administered=("votes",)))
     set_rank(s, 1, 1)
     begin(s, 1)
     s.run(0.5)
@@ -123,7 +149,7 @@ def test_the_configuration_cannot_be_changed_during_a_shutdown(story: Story) -> 
 @full
 def test_no_node_gives_way_during_a_shutdown(story: Story) -> None:
     """Its guard would kill the guests that are shutting down."""
-    s = with_arbiter(story)
+    s = started(with_arbiter(story))
     set_rank(s, 2, 1)
     s.fill_disk(2)
     s.write(1, "pending")
@@ -138,8 +164,7 @@ def test_no_node_gives_way_during_a_shutdown(story: Story) -> None:
 
 @full
 def test_a_node_that_stops_during_a_shutdown_lowers_no_expected_votes(story: Story) -> None:
-    s = story(2, allow_downscale=True, expected_votes=1)
-    s.formed()
+    s = started(story(2, allow_downscale=True, expected_votes=1))
     set_rank(s, 1, 1)
     begin(s, 1)
     s.run(0.5)
@@ -151,7 +176,7 @@ def test_a_node_that_stops_during_a_shutdown_lowers_no_expected_votes(story: Sto
 
 def test_no_host_stops_while_another_node_has_quorum(story: Story) -> None:
     """Node 2 would get the arbiter's vote alone, and node 1 could not continue without it after the next boot."""
-    s = with_arbiter(story)
+    s = started(with_arbiter(story))
     set_rank(s, 1, 1)
     begin(s, 1)
     s.until(lambda: part(s, 1).stage_of(2) is Stage.IDLE, "node 2 to be idle")
@@ -165,7 +190,7 @@ def test_no_host_stops_while_another_node_has_quorum(story: Story) -> None:
 
 @full
 def test_either_node_writes_alone_with_the_arbiter_after_a_shutdown(story: Story) -> None:
-    s = with_arbiter(story)
+    s = started(with_arbiter(story))
     s.stage.hosts[2].stays_on = True
     begin(s, 1)
     powered_off(s, 1)
@@ -178,8 +203,7 @@ def test_either_node_writes_alone_with_the_arbiter_after_a_shutdown(story: Story
 
 @pytest.mark.slow
 def test_a_shutdown_without_quorum_stops_the_hosts_that_it_reaches(story: Story) -> None:
-    s = story(5)
-    s.formed()
+    s = started(story(5))
     s.split([1, 2], [3, 4, 5])
     s.settled([1, 2], [3, 4, 5])
     begin(s, 1)
@@ -189,8 +213,7 @@ def test_a_shutdown_without_quorum_stops_the_hosts_that_it_reaches(story: Story)
 
 @pytest.mark.slow
 def test_a_host_that_boots_is_not_stopped_by_one_that_is_still_powering_off(story: Story) -> None:
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     s.stage.hosts[3].stays_on = True
     begin(s, 1)
     powered_off(s, 1, 2)
@@ -198,14 +221,14 @@ def test_a_host_that_boots_is_not_stopped_by_one_that_is_still_powering_off(stor
     s.ready(1, 2)
     s.run(1.0)
     s.acked(1, "again")
+    assert part(s, 3).stage is Stage.OFF and members(s, 1) == (1, 2)
     s.power_off(3)
 
 
 @pytest.mark.slow
 def test_a_paused_node_ignores_a_shutdown_that_is_over(story: Story) -> None:
     """It has answered the first notice, and the next ones wait in its socket."""
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     begin(s, 1)
     s.run(0.02)
     s.stage.hosts[3].pause()
@@ -219,8 +242,7 @@ def test_a_paused_node_ignores_a_shutdown_that_is_over(story: Story) -> None:
 
 @full
 def test_a_daemon_that_restarts_during_a_shutdown_takes_part_again(story: Story) -> None:
-    s = story(3)
-    s.formed()
+    s = started(story(3))
     set_rank(s, 2, 1)
     begin(s, 1)
     s.run(0.5)
@@ -228,4 +250,4 @@ def test_a_daemon_that_restarts_during_a_shutdown_takes_part_again(story: Story)
     s.start(1)
     s.until(lambda: part(s, 1).is_active, "node 1 to take part")
     set_rank(s, 2, 0)
-    powered_off(s, 1, 2, 3)
+    powered_off(s, 1, 2, 3, within=STARTUP + 1.0)
