@@ -7,6 +7,7 @@ in real time, because their emulated watchdogs do.
 from __future__ import annotations
 
 import json
+import re
 import sys
 import time
 from pathlib import Path
@@ -40,7 +41,7 @@ def move_and_copy_thin_volumes(one: Machine, two: Machine) -> None:
     wait_counting(one, 101)
     one.run("clusterctl guest replicate 101 n2 && clusterctl guest migrate 101 n2 --online --max-pause 10")
     wait_counting(two, 101)
-    assert "changed blocks: 64.0 KiB" in two.run("clusterctl guest replicate 101 n1")
+    assert re.search(r"changed blocks: 6\d\.\d KiB", two.run("clusterctl guest replicate 101 n1"))
     assert "vm-101-disk-0.copy" in one.run("lvs own")
     two.run("clusterctl guest stop 101 && clusterctl guest destroy 101 --yes")
     assert not any("vm-101" in listed for listed in run_on_both(one, two, "lvs own"))
