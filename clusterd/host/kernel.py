@@ -10,6 +10,7 @@ _SET_USER, and falls back to the wrappers elsewhere.
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import sys
@@ -32,9 +33,14 @@ def open_process(pid: int) -> int:
     It never refers to a later process with the same id, and becomes readable when the process ends.
     Raises ProcessLookupError if there is no such process.
     """
-    if hasattr(os, "pidfd_open"):
-        return os.pidfd_open(pid)
-    return _call("syscall", _OPEN_PROCESS, pid, 0)
+    try:
+        return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else _call("syscall", _OPEN_PROCESS, pid, 0)
+    except OSError as error:
+        # The id belongs to a thread, or only to the session or group of a process that has ended. The error for that
+        # depends on the version of Linux.
+        if error.errno in (errno.EINVAL, errno.ENOENT):
+            raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH)) from None
+        raise
 
 
 def send_signal(process: int, number: int) -> None:

@@ -7,6 +7,8 @@ import os
 import select
 import signal
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -44,6 +46,22 @@ def test_a_process_can_be_signalled_and_awaited():
             os.close(handle)
     with pytest.raises(ProcessLookupError):
         kernel.open_process(process.pid)
+
+
+@pytest.mark.usefixtures("python")
+def test_an_ended_process_is_not_found_while_its_session_lives_on():
+    """Debian 12's kernel reports EINVAL for it."""
+    line = "exec 3<&0; cat <&3 &"  # cat ends when the test closes the pipe
+    with subprocess.Popen(["sh", "-c", line], stdin=subprocess.PIPE, start_new_session=True) as leader:
+        leader.wait()
+        with pytest.raises(ProcessLookupError):
+            kernel.open_process(leader.pid)
+
+
+@pytest.mark.usefixtures("python")
+def test_a_thread_is_no_process():
+    with ThreadPoolExecutor(1) as pool, pytest.raises(ProcessLookupError):
+        kernel.open_process(pool.submit(threading.get_native_id).result())
 
 
 @pytest.mark.usefixtures("python")
