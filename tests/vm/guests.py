@@ -20,6 +20,9 @@ from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two
 PACKAGES = ",qemu-system-x86,qemu-utils,thin-provisioning-tools"
 STORAGES = r"lvm: san\n\tvgname san\n\tshared 1\n\nlvmthin: thin\n\tvgname own\n\tthinpool pool\n"
 UNIT = "clusterd-guest@100"
+ARM = "busctl set-property org.freedesktop.systemd1 /org/freedesktop/systemd1 org.freedesktop.systemd1.Manager"
+ARM += " RuntimeWatchdogUSec t 10000000"
+"""Starts the watchdog. With RuntimeWatchdogSec, it would expire while the emulated systemd loads its units."""
 
 
 def wait_counting(machine: Machine, vmid: int = 100) -> None:
@@ -50,7 +53,7 @@ def move_and_copy_thin_volumes(one: Machine, two: Machine) -> None:
 def protect_only_with_watchdogs(one: Machine, two: Machine) -> None:
     one.run("clusterctl guest create 100 --demo --disk san:4M && clusterctl guest start 100")
     assert "systemd does not use its watchdog" in one.run("! clusterctl guest protect 100")
-    run_on_both(one, two, "echo RuntimeWatchdogSec=10 >>/etc/systemd/system.conf && systemctl daemon-reexec")
+    run_on_both(one, two, ARM)
     assert "watchdogs are running on n1, n2" in one.run("clusterctl guest protect 100")
     wait_counting(one)
 
@@ -83,6 +86,7 @@ def reboot_if_a_guest_cannot_be_killed(one: Machine, two: Machine) -> None:
     """Its storage hangs, and its node is cut off."""
     lose_node_1(one, two, "dmsetup suspend san-vm--100--disk--0; ip link set eth0 down")
     one.power_on()
+    one.run(f"systemctl is-system-running --wait; {ARM}")
     wait_for(two, "clusterctl guest migrate 100 n1 --online --max-pause 10")
     assert json.loads(two.run("clusterctl guest status 100 --json"))["patience_s"] == DEFAULT_PATIENCE
     wait_counting(one)
