@@ -40,12 +40,6 @@ def part(s: StoryCluster, node: NodeId) -> Shutdown:
     return running.shutdown
 
 
-def members(s: StoryCluster, node: NodeId) -> tuple[NodeId, ...]:
-    running = s.stage.hosts[node].node
-    assert running is not None
-    return tuple(running.endpoint.srp.members)
-
-
 def off(s: StoryCluster) -> set[NodeId]:
     return {host.me for host in s.stage.hosts.values() if host.powered_off_at is not None and not host.up}
 
@@ -221,7 +215,7 @@ def test_a_host_that_boots_is_not_stopped_by_one_that_is_still_powering_off(stor
     s.ready(1, 2)
     s.run(1.0)
     s.acked(1, "again")
-    assert part(s, 3).stage is Stage.OFF and members(s, 1) == (1, 2)
+    assert part(s, 3).stage is Stage.OFF and s.ring(1) == {1, 2}
     s.power_off(3)
 
 
