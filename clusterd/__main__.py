@@ -28,7 +28,7 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host.log import LEVELS, configure_logging, threshold
 from clusterd.host.service_command import HELP_OPTIONS, LEVEL_HELP, invoke, version_option
-from clusterd.state.config_files import DaemonOptions, key_paths, read_config, read_keys
+from clusterd.state.config_files import DaemonOptions, describe_outdated, key_paths, read_config, read_keys
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE
 
 if TYPE_CHECKING:
@@ -102,6 +102,10 @@ def command(**given: Any) -> int:
     except authkey.KeyFileError as error:
         print(error, file=sys.stderr)
         return 2
+    outdated = describe_outdated(options.config, config)
+    if options.check and outdated:
+        print(outdated, file=sys.stderr)
+        return 2
     if options.check:
         for line in config.warnings:
             print(f"{line} (warning)", file=sys.stderr)
@@ -109,6 +113,8 @@ def command(**given: Any) -> int:
         return 0
 
     threshold.debugging |= config.debug and not options.log_level
+    if outdated:
+        log.warning(f"config: {outdated}")
     for line in config.warnings:
         log.warning(line)
     from clusterd.daemon.daemon import LoadedFiles, Options

@@ -106,6 +106,7 @@ COMMANDS: dict[str, str | Group] = {
             "edit": ".config.edit:edit",
             "undo": ".config.undo:undo",
             "reload": ".config.reload:reload",
+            "rewrite": ".config.rewrite:rewrite",
         },
     ),
     "key": Group("Manage the cluster key.", {"rotate": ".access.keys:rotate"}),

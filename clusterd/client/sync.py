@@ -137,6 +137,10 @@ class Client(Calls):
         """Roll back the unconfirmed configuration change now. Raises Failed if there is none."""
         return cast("cluster.Reloaded", self._change("config_back", dry_run_argument(dry_run), timeout))
 
+    def config_rewrite(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Rewritten:
+        """Replace this node's corosync.conf with the active configuration. Raises Failed if it cannot be written."""
+        return cast("cluster.Rewritten", self._change("config_rewrite", dry_run_argument(dry_run), timeout))
+
     def rotate_key(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
         return cast("cluster.Reloaded", self._change("key_rotate", dry_run_argument(dry_run), timeout))
 

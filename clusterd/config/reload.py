@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from shlex import quote
 
+from clusterd.config.outdated import has_same_voters
 from clusterd.config.schema import ClusterConfig
 from transport.config import NodeConfig, TransportConfig
 from transport.ids import NodeId
@@ -71,10 +72,7 @@ def compare_configs(old: ClusterConfig, new: ClusterConfig) -> ConfigDifference:
         if re.fullmatch(_RESTART, path):
             restart.append(sentence)
     if new.text != old.text and new.config_version <= old.config_version:
-        refused.append(
-            f"config_version is {new.config_version}, but {old.config_version} is active: "
-            f"raise it to {old.config_version + 1} or more"
-        )
+        refused.append(_describe_low_version(old, new))
     nodes, links = _nodes(old, new), _whole_links(old, new)
     others = [sentence for path, sentence in by_path.items() if _link_of(path) not in links]
     return ConfigDifference(
@@ -84,6 +82,14 @@ def compare_configs(old: ClusterConfig, new: ClusterConfig) -> ConfigDifference:
         paths=tuple(by_path),
         summary=(*nodes, *links.values(), *others),
     )
+
+
+def _describe_low_version(old: ClusterConfig, new: ClusterConfig) -> str:
+    """Explain why the version is refused. An outdated text with a higher version would undo the changes since."""
+    advice = "make your change in the active text, with `clusterctl config edit`"
+    if new.config_version == old.config_version and has_same_voters(old, new):
+        advice = f"raise it to {old.config_version + 1} or more"
+    return f"config_version is {new.config_version}, but {old.config_version} is active: {advice}"
 
 
 def replaced_nodes(old: Mapping[NodeId, NodeConfig], new: Mapping[NodeId, NodeConfig]) -> list[str]:

@@ -44,11 +44,13 @@ from clusterd.config.schema import ClusterConfig, NodeSelector
 from clusterd.control.codes import ARBITER, DEFAULT_SOCKET
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.log_kinds import LogKind
+from clusterd.control.responses.cluster import Rewritten
 from clusterd.control.responses.files import Quarantined
 from clusterd.control.responses.programs import Programs
 from clusterd.control.responses.status import Cut, Delay, Verification
 from clusterd.daemon import local_mode, state_files
 from clusterd.daemon.address_book import AddressBook
+from clusterd.daemon.config_file import ConfigFile
 from clusterd.daemon.config_loader import ConfigLoader
 from clusterd.daemon.device import ArbiterConnection
 from clusterd.daemon.event_log import EventLog
@@ -271,7 +273,13 @@ class Daemon:
             self._cluster_log.start(loop)
         self._writer = DiscardingWriter(loop) if self.local else FileWriter(loop, self._on_write_error)
         self._state_files = StateFiles(self._writer, options.state, options.config, options.key)
-        self._state_files.on_config_saved = self.node.sleep.on_config_saved
+        self._state_files.on_config_saved = self._on_config_saved
+        self._config_file = ConfigFile(
+            options.config,
+            active=lambda: self.node.active_config.config,
+            save=self._state_files.write_config,
+            report=self._views.problems.set_own,
+        )
 
     def _create_handlers(self) -> None:
         """Create the handlers that pass the node's events to clients, to corosync programs and to the log."""
@@ -358,6 +366,7 @@ class Daemon:
             self._loop,
             admission=handlers.admission,
             device_votes=handlers.device_votes,
+            config_file=self._config_file,
             end_sleep=handlers.end_sleep,
             unsettled=self._unfinished_join,
             config=lambda: self.node.active_config.config,
@@ -601,7 +610,7 @@ class Daemon:
 
     def _on_config(self, event: ConfigApplied) -> None:
         self._views.reported_removal = None  # only listed nodes receive a configuration
-        self._state_files.write_config(event.config)
+        self._config_file.write(event.config)
         for line in event.config.warnings:
             self._log.warning(line)
         self._sockets.reconfigure(self._bindings(self.node.active_config.resolve))
@@ -614,6 +623,10 @@ class Daemon:
             self._gids = event.config.gids
             self._regrouping = log_failure(self._loop.create_task(self._change_group(self._gids)))
         self.handlers.on_tree_change()  # copies of the tree also contain this node's name
+
+    def _on_config_saved(self, version: int) -> None:
+        self._config_file.on_saved(version)
+        self.node.sleep.on_config_saved(version)
 
     async def _change_group(self, gids: tuple[str, ...]) -> None:
         """Give the group's rights to another one. The old one does not keep them while the name service is asked."""
@@ -646,6 +659,8 @@ class Daemon:
 
     def _on_write_error(self, path: Path, reason: str) -> None:
         self._log.error(f"cannot write {path}: {reason}; retrying every second")
+        if path == self._options.config:
+            self._config_file.on_write_error(reason)
 
     # -- configuration, and services for the handlers --------------------------------------------------------
 
@@ -655,6 +670,10 @@ class Daemon:
             return self._options.config.read_bytes()
         except OSError as error:
             raise ClusterError(f"cannot read {self._options.config}: {error.strerror}") from error
+
+    async def rewrite_config(self, dry_run: bool) -> Rewritten:
+        """Replace the configuration file with the active configuration. Raises ClusterError."""
+        return await self._config_file.rewrite(dry_run)
 
     def read_state(self, name: str) -> bytes | None:
         """Return the content of a state file, or None if it is missing or unreadable. This call blocks."""

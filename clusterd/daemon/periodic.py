@@ -17,6 +17,7 @@ from clusterd.config.schema import ClusterConfig
 from clusterd.control.client_errors import ClientError, OutcomeUnknown
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
+from clusterd.daemon.config_file import ConfigFile
 from clusterd.daemon.job_runner import run_job
 from clusterd.health.problems import backup_problem, certificate_problem, disk_problem, host_name_problem
 from clusterd.host import daily_backup
@@ -49,6 +50,7 @@ _RENEWAL_TIMEOUT = 60.0
 class PeriodicTasks:
     """Runs each of the daemon's periodic tasks when it is due.
 
+    config_file:     this node's corosync.conf.
     end_sleep:       lets guests come to this node again, if it has woken.
     config:          returns the active configuration.
     abandon_join:    restarts the daemon with the files that this host had before the join.
@@ -67,6 +69,7 @@ class PeriodicTasks:
         *,
         admission: Admission,
         device_votes: DeviceVotes,
+        config_file: ConfigFile,
         end_sleep: Callable[[], Awaitable[None]],
         unsettled: UnfinishedJoin,
         config: Callable[[], ClusterConfig],
@@ -83,6 +86,7 @@ class PeriodicTasks:
         self._loop = loop
         self._admission = admission
         self._device_votes = device_votes
+        self._config_file = config_file
         self._end_sleep = end_sleep
         self._unsettled = unsettled
         self._config = config
@@ -132,6 +136,7 @@ class PeriodicTasks:
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
         await self._check_disk()
+        await self._config_file.check()
         me = self._config().me
         self._report("own certificate", await self._own_certificate.find_problem(me, self._config().name_of(me)))
         # Renewal waits until this host has joined, because a failed join must not change the cluster's certificates.

@@ -582,6 +582,19 @@ def rename_problem(record: bytes, names: Mapping[int, str]) -> Problem | None:
     return warning("configuration", ids[found["new"]], text, fix, code="rename_unfinished")
 
 
+def outdated_config_problem(node: int, name: str, reason: str) -> Problem:
+    """Return a warning that a node ignores its corosync.conf. reason: see clusterd/config/outdated.py."""
+    text = f"corosync.conf on {name} is outdated, and is not used: {reason}"
+    return warning("in force", node, text, f"on {name}: clusterctl config rewrite", code="config_outdated")
+
+
+def unwritable_config_problem(node: int, name: str, path: str, reason: str) -> Problem:
+    """Return a warning that a node cannot store the active configuration in the file at `path`."""
+    text = f"{name} cannot write the active configuration to {path}: {reason}"
+    fix = f"on {name}: Make the file and its directory writable for clusterd, then run: clusterctl config rewrite"
+    return warning("in force", node, text, fix, code="config_unwritable")
+
+
 def firewall_problem(node: int, name: str, reason: str) -> Problem:
     text = f"the firewall of {name} may block the cluster: {reason}"
     return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor", code="firewall_not_adapted")

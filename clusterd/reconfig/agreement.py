@@ -487,7 +487,10 @@ class Agreement:
             )
         elif len({reports[n].digest for n in same}) > 1:
             names = ", ".join(self._name_of(n) for n in same)
-            self._log.warning(f"config: version {version} differs between {names}: raise config_version")
+            self._log.warning(
+                f"config: version {version} differs between {names}: to give all of them the same text, "
+                "make a change with `clusterctl config edit` on a node whose text is right"
+            )
 
     def propose_active(self) -> None:
         """Propose this node's configuration again, for the members that missed the change.

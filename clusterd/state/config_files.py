@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from clusterd.config import authkey
+from clusterd.config.outdated import REWRITE, why_outdated
 from clusterd.config.parser import MAX_FILE, ConfigError, Problem, parse
 from clusterd.config.schema import ClusterConfig, NodeSelector, NotListed, load_config
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -45,7 +46,9 @@ def read_config(
     strict: bool = False,
     rights: AbstractContextManager[None] | None = None,
 ) -> ClusterConfig:
-    """Read and check the configuration. Raises ConfigError if it is invalid or cannot be read.
+    """Return the configuration with which this node runs. Raises ConfigError if the file is invalid or unreadable.
+
+    That is the file's, unless the file is outdated. Then it is the last active one.
 
     state:  the state directory, which holds the last configuration that this node ran with.
     strict: reject unknown settings, except those that the last configuration already has. The same rule applies when
@@ -60,8 +63,25 @@ def read_config(
                 text = file.read(MAX_FILE + 1)
     except OSError as error:
         raise ConfigError(str(path), [Problem(1, f"Can't read file {path}: {error.strerror}")]) from error
+    if last is not None and why_outdated(text, last):
+        return last
     accepted = (last.unknown if last is not None else ()) if strict else None
     return load_for_this_host(text, str(path), node, accepted, last is not None and last.text == text, identity)
+
+
+def describe_outdated(path: Path, config: ClusterConfig) -> str | None:
+    """Return a sentence for the log if the file is outdated, otherwise None.
+
+    config: the result of `read_config`.
+    """
+    try:
+        with path.open("rb") as file:
+            reason = why_outdated(file.read(MAX_FILE + 1), config)
+    except OSError:
+        return None
+    if reason is None:
+        return None
+    return f"{path} is outdated: {reason}; clusterd uses the last active configuration. To repair it, run `{REWRITE}`"
 
 
 def _read_public_key(path: Path) -> bytes | None:

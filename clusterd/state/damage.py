@@ -10,7 +10,8 @@ Every file has a verified second copy in the state directory:
 
 At startup, the daemon restores a damaged file from its copy. In two cases, the daemon refuses to start until an
 operator has run the repair:
-- corosync.conf looks damaged. It is not restored automatically, because it may have been changed on purpose.
+- corosync.conf looks damaged. It is not restored automatically, because it may have been changed on purpose. An
+  outdated file does not count as damaged: the daemon starts with the last configuration instead.
 - Both a file and its copy are lost. A node must not vote after losing its record of an agreed change, a ring number
   or a removal.
 
@@ -29,6 +30,7 @@ from pathlib import Path
 
 from cfs.io import generations
 from clusterd.config import authkey
+from clusterd.config.outdated import why_outdated
 from clusterd.config.parser import ConfigError
 from clusterd.config.schema import ClusterConfig, NodeSelector, load_config
 from clusterd.config.version import increment_version
@@ -285,7 +287,7 @@ def _describe(path: Path, data: bytes | None) -> str:
 def _check_config(files: NodeFiles) -> tuple[ClusterConfig | None, list[Damage]]:
     """Check corosync.conf. Return the configuration that will apply after the repair, and any damage found."""
     text, last = read_file(files.config), _read_last_config(files.state)
-    if last is not None and text == last.text:
+    if last is not None and text is not None and (text == last.text or why_outdated(text, last)):
         return last, []
     advice = "correct the file (`clusterd --check` shows its errors)"
     try:

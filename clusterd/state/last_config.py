@@ -1,8 +1,8 @@
-"""Stores this node's last configuration, for use when corosync.conf is invalid, missing or already replaced.
+"""Stores this node's last configuration, for use when corosync.conf is outdated, invalid, missing or already replaced.
 
 The file `configuration` in the state directory contains, in big-endian order, u8 version 1, u16 node id and the text as
-a blob, followed by a checksum (transport/checksum.py). The text is checked again when it is read. It never replaces a
-valid corosync.conf.
+a blob, followed by a checksum (transport/checksum.py). The text is checked again when it is read. A valid corosync.conf
+takes precedence over it, unless that file is outdated (clusterd/config/outdated.py).
 """
 
 from __future__ import annotations

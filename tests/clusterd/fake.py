@@ -386,6 +386,10 @@ class FakeBackend(FakeFiles):
         await self._gate("")
         return {"config_version": 3, "changed": ["totem.token"], "needs_restart": []}
 
+    async def rewrite_config(self, dry_run: bool = False) -> Any:
+        await self._gate("")
+        return {"config_version": 1, "changed": []}
+
     async def verify_store(self) -> Any:
         return {"time": 1.0, "damage": None, "repaired": False}
 

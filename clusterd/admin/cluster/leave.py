@@ -244,7 +244,7 @@ def _become_standalone(paths: NodePaths, alone: bool, report: Report) -> None:
         service.stop(paths)
         if not paths.config.exists():
             paths.make_directories()
-            paths.write(paths.config, found.text, 0o640)
+        paths.write(paths.config, found.text, 0o640)  # it may be outdated, and the next step deletes the last one
         _stand_alone(paths, found.me)
         report("deleted the cluster's keys and removed all other nodes from corosync.conf")
     service.start(paths)

@@ -8,6 +8,8 @@ import socket
 
 from clusterd.admin.doctor.node_facts import NodeFacts
 from clusterd.admin.doctor.result import Result, ok, problem, skipped, warning
+from clusterd.config.outdated import REWRITE, why_outdated
+from clusterd.config.version import version_of
 from clusterd.control.hints import after_quorum
 from clusterd.text import printable
 
@@ -31,7 +33,11 @@ def file(facts: NodeFacts) -> Result:
     if config.warnings:
         more = f" (and {len(config.warnings) - 1} more)" if len(config.warnings) > 1 else ""
         return warning(printable(config.warnings[0]) + more, f"clusterd --check --config {path}")
-    return ok(f"{path}, version {config.config_version}")
+    text = facts.file_text.encode()
+    if facts.status is None and (reason := why_outdated(text, config)):  # a running daemon reports it
+        fix = f"clusterctl start && {REWRITE}"
+        return warning(f"{path} is outdated, and is not used: {reason}", fix, code="config_outdated")
+    return ok(f"{path}, version {version_of(text)}")
 
 
 def active(facts: NodeFacts) -> Result:
@@ -42,13 +48,13 @@ def active(facts: NodeFacts) -> Result:
         return skipped(facts.query_error)
     if facts.file_text is None:
         return skipped(f"cannot read {facts.options.config}")
-    if facts.file_text != facts.active_text:
-        version = facts.status["cluster"]["config_version"]
-        advice = "To apply the file, increment its config_version and run `clusterctl config reload`"
-        return warning(
-            f"the file differs from the active configuration (version {version})", after_quorum(advice, facts.status)
-        )
-    return ok("same as the file")
+    if facts.file_text == facts.active_text:
+        return ok("same as the file")
+    version = facts.status["cluster"]["config_version"]
+    text = f"the file differs from the active configuration (version {version})"
+    if version_of(facts.file_text.encode()) > version:
+        return warning(text, after_quorum("To apply the file, run `clusterctl config reload`", facts.status))
+    return warning(text, f"To replace the file with the active configuration, run `{REWRITE}`")
 
 
 def keys(facts: NodeFacts) -> Result:

@@ -202,7 +202,7 @@ class NodeFacts:
 
     @cached_property
     def config(self) -> ClusterConfig | None:
-        """The configuration on disk, or None if the daemon would reject it."""
+        """The configuration with which the daemon would start, or None if it would reject the file."""
         from clusterd.config.parser import ConfigError
 
         try:

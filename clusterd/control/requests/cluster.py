@@ -47,6 +47,14 @@ class Reload(ConfigChange):
         return "reload the configuration"
 
 
+@operation("config_rewrite", "owner", cluster.Rewritten, http="POST /config/rewrite")
+class RewriteConfig(ClusterChange):
+    """Replace the node's configuration file with the active configuration."""
+
+    def action(self) -> str:
+        return "rewrite the configuration file"
+
+
 @operation("configure", "owner", cluster.Reloaded, http="PUT /config", ends_sessions=True)
 class Configure(ConfigChange):
     """Apply another corosync.conf on all nodes.

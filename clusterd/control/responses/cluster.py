@@ -18,6 +18,13 @@ class ConfigText(TypedDict):
     pending: NotRequired[bool]
 
 
+class Rewritten(TypedDict):
+    """The result of writing the active configuration to a node's file. changed: empty if the file had that text."""
+
+    config_version: int
+    changed: list[str]
+
+
 class Reloaded(TypedDict):
     """The result of a configuration change. Older daemons omit the optional fields.
 

@@ -9,9 +9,10 @@ import asyncio
 from collections.abc import Callable
 
 from cfs.errors import Conflict
+from clusterd.config.outdated import REWRITE, why_outdated
 from clusterd.config.reload import compare_configs
 from clusterd.control.errors import ConfigRefused
-from clusterd.control.responses.cluster import Confirmed, Reloaded
+from clusterd.control.responses.cluster import Confirmed, Reloaded, Rewritten
 from clusterd.control.responses.recovery import Recovered, Recovery
 from clusterd.control.responses.status import LogWritten, Quorum, Verification
 from clusterd.reconfig.agreement import ChangeKind as ConfigKind
@@ -71,8 +72,22 @@ class Administration:
         """
         self._in_cluster()
         text = self._context.host.read_config()
+        if reason := why_outdated(text, self._node.active_config.config):
+            refusal = f"{self._context.host.config_name} is outdated: {reason}; run `{REWRITE}` before you edit it"
+            raise ConfigRefused(refusal, (refusal,))
         self._check_edit(text)
         return await self._preview(text) if dry_run else await self.activate(text)
+
+    async def rewrite_config(self, dry_run: bool = False) -> Rewritten:
+        """Replace this node's configuration file with the active configuration.
+
+        This changes only the node's own file, so it also works without quorum and after a removal.
+        Raises Refused in local mode, and ClusterError if the file cannot be written.
+        """
+        self._context.require_staying()
+        if self._context.host.local:
+            raise Refused(REFUSED)
+        return await self._context.host.rewrite_config(dry_run)
 
     def _check_edit(self, text: bytes, rename: bool = False) -> None:
         """Check a configuration that a user has edited (see ActiveConfig.check_edit)."""

@@ -11,6 +11,7 @@ from cfs.io.discarded import DiscardedItem
 from cfs.io.history import History
 from cfs.replication.availability import LEAVING
 from clusterd.auth.credentials import Authority
+from clusterd.control.responses.cluster import Rewritten
 from clusterd.control.responses.files import Quarantined
 from clusterd.control.responses.programs import Programs
 from clusterd.control.responses.status import Cut, Delay, Verification
@@ -55,6 +56,10 @@ class DaemonServices(Protocol):
 
     def read_config(self) -> bytes:
         """Return the current content of the configuration file. Raises ClusterError."""
+        ...
+
+    async def rewrite_config(self, dry_run: bool) -> Rewritten:
+        """Replace the configuration file with the active configuration. Raises ClusterError."""
         ...
 
     def config_refused(self, reasons: tuple[str, ...]) -> None:

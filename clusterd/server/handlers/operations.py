@@ -167,6 +167,7 @@ _TABLE: Final = (
     _answer(ask.cluster.Expected, lambda n, r: n.admin.set_expected(r.votes, r.dry_run)),
     _answer(ask.cluster.GetConfig, lambda n, r: n.views.config_text()),
     _answer(ask.cluster.Reload, lambda n, r: n.admin.reload(r.dry_run)),
+    _answer(ask.cluster.RewriteConfig, lambda n, r: n.admin.rewrite_config(r.dry_run)),
     _answer(ask.cluster.Configure, lambda n, r: n.admin.configure(r.text.encode(), r.version, r.dry_run)),
     _answer(ask.cluster.AwaitConfirmation, lambda n, r: n.admin.config_confirmed()),
     _answer(ask.cluster.RollBackConfig, lambda n, r: n.admin.config_back(r.dry_run)),

@@ -11,7 +11,8 @@ from clusterd.__main__ import main
 from clusterd.config.authkey import public_half
 from clusterd.config.parser import ConfigError
 from clusterd.state import last_config
-from clusterd.state.config_files import read_config
+from clusterd.state.config_files import NodeFiles, read_config
+from clusterd.state.damage import find_damage
 from tests.clusterd.config.samples import config_of, identity, three
 from transport.checksum import append_checksum
 
@@ -69,3 +70,16 @@ def test_a_node_starts_with_the_configuration_of_its_running_cluster(node: Path)
     file.write_text(LEFTOVER.replace("config_version: 3", "config_version: 4"))
     with pytest.raises(ConfigError, match="Unknown section nodes"):
         read_config(file, node, "n1")
+
+
+def test_a_node_starts_with_its_last_configuration_if_the_file_is_outdated(
+    node: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The file is one bit away from the last text, but needs no operator as a damaged one would (Q7)."""
+    file = node / "corosync.conf"
+    (node / last_config.NAME).write_bytes(append_checksum(last_config.encode(config_of(ODD))))
+    file.write_text(ODD.replace("config_version: 3", "config_version: 2"))
+    assert read_config(file, node, "n1").text == ODD.encode()
+    assert file not in [one.path for one in find_damage(NodeFiles(file, node, "n1"))]
+    assert check(node) == 2
+    assert "clusterctl config rewrite" in capsys.readouterr().err

@@ -17,7 +17,7 @@ from clusterd.client import ClientError
 from clusterd.lab import actions
 from clusterd.records import key_files, prepared, removed_nodes
 from clusterd.state import cluster_log_file, damage
-from clusterd.state.config_files import NodeFiles
+from clusterd.state.config_files import NodeFiles, read_config
 from tests.harness.cluster import Cluster, clusterctl
 from tests.harness.damage import DAMAGES, flip_bit
 from tests.harness.hosts import hosts
@@ -102,9 +102,13 @@ def test_a_damaged_spare_stops_nothing(original: Path, copy: Callable[[], NodeFi
 def test_no_flipped_bit_in_the_configuration_is_accepted(copy: Callable[[], NodeFiles]) -> None:
     """Many of them leave a valid file, with other votes or a higher version (Q1)."""
     files = copy()
-    for offset in range(files.config.stat().st_size):
+    intact = files.config.read_bytes()
+    for offset in range(len(intact)):
         flip_bit(files.config, offset)
-        assert [one.path for one in damage.find_damage(files)] == [files.config], offset
+        if found := damage.find_damage(files):
+            assert [one.path for one in found] == [files.config], offset
+        else:  # it looks like an outdated file
+            assert read_config(files.config, files.state, files.node).text == intact, offset
         flip_bit(files.config, offset)
 
 
