@@ -5,7 +5,7 @@ clusterd.commands   a CommandGroup (cli/declare.py)       the first word of its 
 clusterd.programs   a function that returns a man page    a program beside clusterctl, which `install` links
 clusterd.services   a module that takes --socket, --lab   a word for `lab up --with`
 clusterd.problems   a ProblemSource
-clusterd.storages   a function that allows the storages of the tree on this host (admin/processes/storages.py)
+clusterd.storages   a module that keeps the list of storages allowed on this host (admin/processes/storages.py)
 clusterd.restarts   a function of a client and NodePaths; it returns a context for a restart (admin/node/restart.py)
 clusterd.guests     a module that moves a node's guests away and back (admin/node/node_guests.py)
 clusterd.pages      a Section (web/sections.py)

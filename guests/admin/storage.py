@@ -6,16 +6,20 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TypedDict
 
 from clusterd.client import Client, ClientError, ConfigRefused, Denied, UsageError
 from clusterd.host.deadlines import call_within
 from clusterd.paths import STORAGES
+from clusterd.text import printable
 from guests.config.storage import Storage, Storages
 from guests.qemu import allowed, paths
 
 _TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
+_MAX_SHOWN = 10  # storages that a join names
+_MAX_PLACE = 255  # characters
 
 
 class StorageRow(TypedDict):
@@ -124,6 +128,31 @@ def allow_configured(
     allowed.write_allowed(paths.ALLOWED, listed)
     for sentence in sentences:
         report(sentence)
+
+
+def create_list() -> None:
+    """Create this host's allow list if it is missing, with only the default location. Raises OSError."""
+    if not os.path.lexists(paths.ALLOWED):
+        allowed.write_allowed(paths.ALLOWED, allowed.read_allowed(paths.ALLOWED))
+
+
+def show_unallowed(text: str, node: str, warn: Callable[[str], None]) -> None:
+    """Warn of each storage that this host does not allow, with the command that allows it.
+
+    text: the content of storage.cfg.
+    node: this node's name.
+    """
+    listed = allowed.read_allowed(paths.ALLOWED)
+    places = ((storage.name, _find_place(storage)) for storage in Storages(text, node).usable())
+    unallowed = list(islice(((name, place) for name, place in places if place not in listed), _MAX_SHOWN + 1))
+    for name, place in unallowed[:_MAX_SHOWN]:
+        if allowed.is_dangerous(place) or len(place) > _MAX_PLACE:
+            advice = f"this host cannot allow its location, {place[:_MAX_PLACE]}"
+        else:
+            advice = f"to let guests on this host use it, run: {allowed.advise(place)}"
+        warn(printable(f"the cluster has the storage {name[:_MAX_PLACE]}; {advice}"))
+    if len(unallowed) > _MAX_SHOWN:
+        warn("the cluster has more storages that this host does not allow; see `clusterctl storage list`")
 
 
 def find_links(place: str) -> list[Path]:

@@ -57,6 +57,19 @@ def test_the_configured_storages_of_this_node_are_allowed_and_printed(file: Path
     assert ([line.split()[1] for line in reports], warnings) == (["/mnt/pve/nas", "lvm:pve", "zfs:r/d"], [])
 
 
+def test_a_join_names_the_storages_that_are_not_allowed_and_allows_none(file: Path) -> None:
+    """Any member can write storage.cfg, so the output is bounded too."""
+    warnings: list[str] = []
+    storage.create_list()
+    text = "dir: bad\n\tpath /etc\n" + "".join(f"nfs: nas{number}\n" for number in range(100))
+    storage.show_unallowed(text, "n1", warnings.append)
+    assert allowed.read_allowed(file) == [LOCAL]
+    assert "storage allow" not in warnings[0]
+    assert warnings[1].endswith("clusterctl storage allow /mnt/pve/nas0")
+    assert len(warnings) == 11
+    assert adopt(text, only_first=True) == ([], [])
+
+
 def test_only_the_first_upgrade_allows_anything(file: Path) -> None:
     adopt("", only_first=True)
     adopt("nfs: nas\n", only_first=True)

@@ -12,10 +12,13 @@ from collections.abc import Callable, Sequence
 from clusterd.admin.shared import this_node
 from clusterd.admin.shared.report import Changes, ReportStep
 from clusterd.client import ClientError, Denied, UsageError
+from clusterd.config.schema import ClusterConfig
 from clusterd.host import allow_list
 from clusterd.state.node_paths import NodePaths
+from clusterd.text import join_first, printable
 
 _COMMENT = "The command lines that clusterd may run as heuristics on this host. See: clusterctl arbiter allow --help"
+_MAX_SHOWN = 200  # characters of a command line
 
 
 def allow(paths: NodePaths, given: Sequence[str], confirm: Callable[[str], None], *, dry_run: bool) -> Changes:
@@ -60,8 +63,42 @@ def allow_configured(paths: NodePaths, report: ReportStep, warn: ReportStep, *, 
         report(f"allowed the heuristic {line} on this host")
 
 
+def create_list(paths: NodePaths) -> None:
+    """Create an empty list of allowed heuristics if this host has none. Raises OSError."""
+    if paths.is_default and not os.path.lexists(allow_list.HEURISTICS):
+        allow_list.write_list(allow_list.HEURISTICS, _COMMENT, [])
+
+
+def show_unallowed(paths: NodePaths, warn: ReportStep) -> None:
+    """Warn of the configured heuristics that this host does not allow, and name the command that allows them."""
+    if not paths.is_default:
+        return
+    try:
+        listed = allow_list.read_list(allow_list.HEURISTICS, "heuristic") or []
+        unallowed = [line for line in dict.fromkeys(_read_configured(paths)) if line not in listed]
+    except (ClientError, OSError) as error:
+        reason = error.message if isinstance(error, ClientError) else str(error)
+        warn(f"cannot check the cluster's heuristics: {reason}; see `clusterctl arbiter allow --help`")
+        return
+    if unallowed:
+        warn(
+            f"the cluster wants this host to run the heuristics {quote_lines(unallowed)}, which could read this "
+            "node's keys; they count as failed until you run: clusterctl arbiter allow"
+        )
+
+
+def quote_lines(lines: Sequence[str]) -> str:
+    """Return command lines as a short list that is safe to print."""
+    shown = [line if len(line) <= _MAX_SHOWN else f"{line[:_MAX_SHOWN]}..." for line in lines]
+    return join_first([f"`{printable(line)}`" for line in shown])
+
+
 def _read_configured(paths: NodePaths) -> list[str]:
-    config = this_node.read_own_config(paths)
+    return list_configured(this_node.read_own_config(paths))
+
+
+def list_configured(config: ClusterConfig | None) -> list[str]:
+    """Return the command lines of a configuration's heuristics."""
     return [] if config is None or config.device is None else [line for _, line in config.device.heuristics.commands]
 
 

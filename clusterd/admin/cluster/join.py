@@ -90,9 +90,12 @@ def join_cluster(
         recorder.warn(obstacle)
     pid = None
     if not dry_run:
+        # An update fills the lists that a host lacks from its configuration, which is about to be the cluster's.
+        storages.create_list(paths)
+        allow.create_list(paths)
         pid = attempt.run(plan).pid
-        storages.allow_configured(paths, recorder, recorder.warn, skipped=own.storages)
-        allow.allow_configured(paths, recorder, recorder.warn)
+        storages.show_unallowed(paths, recorder.warn)
+        allow.show_unallowed(paths, recorder.warn)
         service.wait_for_companions(paths)
     return {
         "cluster": plan.cluster,

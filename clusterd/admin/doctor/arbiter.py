@@ -71,6 +71,34 @@ def arbiter(facts: NodeFacts) -> Result:
     return ok(f"{device['host']} answers in {seconds * 1000:.1f} ms; its certificate is valid")
 
 
+def heuristics(facts: NodeFacts) -> Result | None:
+    """Check that this host allows no heuristics but the configured ones. Any member could configure the others again.
+
+    Return None if it allows none.
+    """
+    from clusterd.admin.arbiter.allow import list_configured, quote_lines
+    from clusterd.client import ClientError
+    from clusterd.host.allow_list import HEURISTICS, read_list
+
+    try:
+        listed = read_list(HEURISTICS, "heuristic") if facts.is_host else None
+    except ClientError as error:
+        return problem(error.message, error.hint)
+    except OSError as error:
+        return skipped(f"cannot read {HEURISTICS}: {error.strerror}")
+    if not listed:
+        return None
+    if facts.config is None and not facts.no_cluster:
+        return skipped("cannot read the configuration")
+
+    configured = list_configured(facts.config)
+    unused = [line for line in listed if line not in configured]
+    if not unused:
+        return ok("all that this host allows are configured")
+    text = f"this host allows heuristics that are no longer configured: {quote_lines(unused)}"
+    return warning(text, f"Delete their lines in {HEURISTICS}, or any member can make this host run them")
+
+
 def _without_arbiter(status: Status, in_lab: bool) -> Result:
     """Warn if the cluster has two nodes but no arbiter, because the failure of one node can then stop both."""
     if len(status["nodes"]) != 2:

@@ -45,6 +45,7 @@ CHECKS: tuple[tuple[str, Check], ...] = (
     ("links", network.shared_interfaces),
     ("clocks", network.clocks),
     ("arbiter", arbiter.arbiter),
+    ("heuristics", arbiter.heuristics),
     ("scheduling", daemon.realtime),
     ("memory", daemon.memory),
     ("store", disk.store),

@@ -3,18 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from cfs.limits import INLINE_BYTES
 from clusterd.admin.cluster import leave
 from clusterd.admin.cluster.join_belongings import Belongings, read_belongings, write_guests
-from clusterd.admin.processes import storages
 from clusterd.admin.shared.report import Recorder
 from clusterd.client import Client, Conflict, Failed
 from clusterd.config.joining_guests import PLACEHOLDER
-from clusterd.host import extensions
 from clusterd.state.node_paths import NodePaths
 from tests.clusterd.config.samples import BASE, config_of, nodelist
 from tests.clusterd.config.samples import node as node_entry
@@ -91,12 +88,3 @@ def test_only_placeholders_are_replaced_and_holds_come_first(node: ServedNode) -
 def test_a_lost_reservation_fails_the_join(node: ServedNode) -> None:
     with Client(node.path) as client, pytest.raises(Failed, match="no longer reserves the guest numbers 100"):
         write_guests(client, "hp4", Belongings({100: ("qemu-server", b"")}))
-
-
-def test_a_join_allows_none_of_the_hosts_own_storages(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A web administrator of the standalone host may have added one that root does not trust."""
-    seen: list[Any] = []
-    monkeypatch.setattr(extensions, "load_all", lambda _: {"guests": lambda read, *_: seen.append(read())})
-    monkeypatch.setattr(storages, "read_storages", lambda _: ("dir: nas\n\ndir: own\n\tpath /home\n", "hp4"))
-    storages.allow_configured(NodePaths(), print, print, skipped=["own"])
-    assert seen == [("dir: nas\n", "hp4")]
