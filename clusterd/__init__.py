@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-__version__ = "0.4.0"
+__version__ = "0.5.0.dev0"
 
 
 def build() -> Literal["compiled", "interpreted"]:

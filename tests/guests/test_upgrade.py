@@ -63,8 +63,6 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
     run_old("replicate", vmid, "n2", "--every", "1d")
     devices = read_devices(site, vmid, 1)
     assert [(row["state"], len(row["copies"])) for row in site.run("list")["guests"]] == [("running", 1)]
-    for words in (("create", "--demo"), ("set", vmid, "cores=2")):
-        assert "(update all nodes)" in site.attempt(*words).fails(2)
 
     update(site, 2)
     site.run("migrate", vmid, "n2", "--online")  # from old to new
@@ -82,5 +80,5 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
 
     site.run("start", new := run_old("create", "--demo")["id"])
     site.wait_counting(new)
-    assert "update n3 first" in site.attempt("migrate", new, "n3", "--online").fails(6)
-    site.check_runs_only_on(new, 1)
+    site.run("migrate", new, "n3", "--online")  # started by this version, and moved to the previous one
+    site.check_runs_only_on(new, 3)

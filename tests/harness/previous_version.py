@@ -21,8 +21,8 @@ from clusterd.lab import layout, waiting
 from tests.harness.cluster import Cluster, deadline, no_progress
 from tests.harness.processes import ROOT
 
-COMMIT = "c2818f599fa082708ef5db080a974ecbe68bd94d"
-"""The last build of version 0.3.0, with which this one must be compatible. Update it at each release."""
+COMMIT = "2cd9938f93baa49e9c941517d734f00bb8bd3eb6"
+"""Version 0.4.0, with which this one must be compatible. Update it at each release."""
 
 FORMER_LEVEL = 3
 """The highest store level that it supports."""

@@ -233,7 +233,7 @@ def test_nobody_notices_planned_work(package: Path, tmp_path: Path, count: int, 
 
 @needs_qemu
 def test_the_upgrade_from_the_previous_version(package: Path, tmp_path: Path) -> None:  # noqa: F811
-    """The guest and the other nodes notice nothing. The node's own mount is replaced, for the last time."""
+    """Neither the guest, nor the other nodes, nor the programs that use the node's own mount notice anything."""
     sources, former = package / "sources", package / "former"
     sources.mkdir()
     try:
@@ -249,7 +249,7 @@ def test_the_upgrade_from_the_previous_version(package: Path, tmp_path: Path) ->
             for host in cluster.nodes:
                 assert read_version(host) == MARK
                 install(host, Path(f"{package}{PROGRAM}"), PROGRAM)
-                with bystanders(*(one for one in cluster.nodes if one is not host)), cluster.unnoticed_by_others(host):
+                with bystanders(*cluster.nodes), cluster.unnoticed_by_others(host):
                     host.run(CTL, "node", "restart", timeout=180)
                 assert read_version(host) == __version__
                 wait_mounted(host)

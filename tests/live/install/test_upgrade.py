@@ -23,7 +23,7 @@ from tests.harness.hosts import hosts
 from tests.harness.local_mode import run_locally
 from tests.harness.previous_version import COMMIT, FORMER_LEVEL, MARK, OtherVersion
 from tests.harness.waiting import wait_until
-from tests.live.compat.test_cpg import LARGE, Program
+from tests.live.compat.test_cpg import Program
 
 pytestmark = pytest.mark.full
 
@@ -191,17 +191,14 @@ def test_a_ring_of_both_versions_is_fully_functional(
             assert [client.cat(f"from-{other}")["data"] for other in (1, 2, 3)] == [b"1", b"2", b"3"]
 
 
-def test_sites_count_once_no_member_is_older(former: OtherVersion, lab: Callable[..., Cluster]) -> None:
-    """The previous version accepts the key, and forms a ring by id as its lowest member or as another one."""
+def test_both_versions_pass_the_token_by_sites(former: OtherVersion, lab: Callable[..., Cluster]) -> None:
+    """The route is the same with the previous version as the lowest member or as another one."""
     cluster = lab(4, "totem.token=3000", sites="ABAB")
     for older in (1, 3):
-        assert cluster.status(2)["ring"]["route"] == [1, 3, 2, 4]
         cluster.stop(older)
         former.start(cluster, older)
         cluster.wait_complete()
-        assert cluster.ctl(older, "node", "set", "n2", "--site", f"not-{older}")[0] == 0
-        assert cluster.ctl(4, "node", "set", "n2", "--site", "B")[0] == 0
-        assert cluster.status(2)["ring"]["route"] == [1, 2, 3, 4]
+        assert cluster.status(2)["ring"]["route"] == [1, 3, 2, 4]
         upgrade(former, cluster, older)
         cluster.wait_complete()
 
@@ -230,7 +227,7 @@ def test_new_features_do_not_disturb_an_older_member(former: OtherVersion, clust
 def test_a_program_of_corosync_runs_while_the_others_are_upgraded(
     former: OtherVersion, cluster: Cluster, tmp_path: Path
 ) -> None:
-    """It stays connected and quorate. Members on older nodes receive its messages, except those in fragments."""
+    """It stays connected and quorate. Members on older nodes receive its messages."""
     upgrade(former, cluster, 1)
     cluster.wait_complete()
     (tmp_path / "hosts").mkdir()
@@ -244,7 +241,7 @@ def test_a_program_of_corosync_runs_while_the_others_are_upgraded(
                 events = client.join_group("group")
                 next(events)
                 program.read_change(1, node)
-                program.command(f"send 1 {LARGE}\nsend 1 2")
+                program.command("send 1 2")
                 assert next(data for event in events for _, _, data in event["messages"]) == b"0 "
                 client.send_group("group", [b"reply"])
                 program.read_until(lambda event, node=node: event.get("message", [])[:2] == [node, 5])
