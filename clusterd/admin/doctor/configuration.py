@@ -52,9 +52,12 @@ def active(facts: NodeFacts) -> Result:
         return ok("same as the file")
     version = facts.status["cluster"]["config_version"]
     text = f"the file differs from the active configuration (version {version})"
-    if version_of(facts.file_text.encode()) > version:
-        return warning(text, after_quorum("To apply the file, run `clusterctl config reload`", facts.status))
-    return warning(text, f"To replace the file with the active configuration, run `{REWRITE}`")
+    if facts.config is None or why_outdated(facts.file_text.encode(), facts.config):
+        return warning(text, f"To replace the file with the active configuration, run `{REWRITE}`")
+    advice = f"To apply the file, give it config_version {version + 1} and run `clusterctl config reload`"
+    if facts.config.config_version > version:
+        advice = "To apply the file, run `clusterctl config reload`"
+    return warning(text, after_quorum(advice, facts.status))
 
 
 def keys(facts: NodeFacts) -> Result:

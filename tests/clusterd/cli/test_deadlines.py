@@ -39,7 +39,7 @@ OTHERS = """
     link check; explain quorum; explain failover; compat status; join-info; node invite; password --remove;
     node remove n3 --yes; node maintenance n1 on; node maintenance n1 off; node sleep n3 --yes; node wake n3;
     shutdown;
-    recover --yes 3; backup out --passphrase-file in; expected 2; config reload; config undo;
+    recover --yes 3; backup out --passphrase-file in; expected 2; config reload; config undo; config rewrite;
     link add 2 n1=10.0.2.1 n2=10.0.2.2 n3=10.0.2.3; link set 0 --priority 2; link remove 1;
     node set n2 --votes 2; node rename n2 db2; config show; config get totem.token; config edit;
     set-address n2 10.0.0.9; set-votes n2 2; config set totem.token 3000; rename --cluster new; key rotate;

@@ -53,7 +53,7 @@ def test_every_check_reports_on_an_empty_host(
     monkeypatch.setattr("clusterd.admin.doctor.node_facts.DEFAULT_STATE", tmp_path)
     run = ctl("doctor", "--json")
     assert run.status == 1
-    expected = [name for name, _ in CHECKS if name not in ("trust store", "capacity")]
+    expected = [name for name, _ in CHECKS if name not in ("trust store", "heuristics", "capacity")]
     assert [row["name"] for row in run.json["checks"]] == expected
     assert all(
         set(row) == {"name", "state", "message", "advice", "code", "since", "skipped"} for row in run.json["checks"]

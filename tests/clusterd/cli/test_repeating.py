@@ -55,6 +55,7 @@ CLUSTER = {
 ACTIONS = {
     "join-token": "creates another token",
     "config edit": "opens the editor each time",
+    "config rewrite": "reports that the file is up to date already: see tests/live/node/test_outdated_config.py",
     "keygen": "creates another key, and never replaces a file",
     "key rotate": "replaces the key each time",
     "restart": "restarts the services each time",

@@ -49,6 +49,7 @@ def started(
         asyncio.get_running_loop(),
         admission=cast(Any, FakeAdmission()),
         device_votes=cast(Any, FakeAdmission()),
+        config_file=cast(Any, FakeAdmission()),
         end_sleep=FakeAdmission().check,
         unsettled=cast(Any, Unsettled(joining)),
         config=lambda: cast(Any, config),
