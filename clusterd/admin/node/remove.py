@@ -85,6 +85,7 @@ def remove_node(
     """Remove a node from the cluster, and replace all keys that it knows.
 
     The result lists the data that the node leaves behind, and the secrets and settings that need a review.
+    Its field `unaware` names the nodes that are offline, and therefore have not learned of the removal.
 
     wanted:  the node's name, id or address. If there is no such node, the result's field `changed` is empty.
     force:   remove the node even if guests are configured on it.
@@ -107,6 +108,9 @@ def remove_node(
     except NotFound:  # possibly removed by another command just now
         return _describe_unknown(client, wanted, dry_run)
     review = find_exposures(client, name)  # afterwards, when the node can no longer add anything
+    unaware = [one["name"] for one in client.nodes()["nodes"] if not one["online"] and one["id"] != node["id"]]
+    if unaware:
+        recorder.warn(_describe_unaware(unaware, name, dry_run))
     return {
         "node": {"id": node["id"], "name": name},
         "dry_run": dry_run,
@@ -117,10 +121,20 @@ def remove_node(
         "files": node_folder(name),
         "left": list(left.files),
         "review": [one._asdict() for one in review],
+        "unaware": unaware,
         "changed": [f"{name} was removed from the cluster"],
         "steps": recorder.steps,
         "warnings": recorder.warnings,
     }
+
+
+def _describe_unaware(unaware: list[str], removed: str, dry_run: bool) -> str:
+    """Return the warning about the nodes that still trust a removed node."""
+    state = "would not learn" if dry_run else "have not learned"
+    return (
+        f"offline nodes {state} of the removal: {', '.join(unaware)}. Until they rejoin the cluster, they still trust "
+        f"{removed}, which can shut them down. Keep {removed} switched off until then"
+    )
 
 
 def _describe_unknown(client: Client, wanted: str, dry_run: bool) -> dict[str, Any]:
@@ -134,7 +148,7 @@ def _describe_unknown(client: Client, wanted: str, dry_run: bool) -> dict[str, A
     if not status["quorum"]["quorate"]:
         raise NoQuorum(f"this node may not know all nodes: {status['quorum']['reason']}")
     result = {"node": {"id": None, "name": wanted}, "dry_run": dry_run, "was_online": False, "files": None}
-    lists = ("guests", "jobs", "left", "review", "changed", "steps", "warnings")
+    lists = ("guests", "jobs", "left", "review", "unaware", "changed", "steps", "warnings")
     return {**result, "job_names": {}, **{name: [] for name in lists}}
 
 

@@ -86,6 +86,17 @@ def test_r082_remaining_files_are_listed(ctl: Ctl, without_n3: ServedNode) -> No
     assert "The files of n3 are still in nodes/n3: lxc/102.conf\n" in shown and "fs rm -r nodes/n3" in shown
 
 
+@pytest.mark.parametrize("dry_run", [[], ["--dry-run"]])
+@pytest.mark.parametrize(("members", "unaware"), [([1, 2], []), ([1], ["n2"])])
+def test_nodes_that_miss_the_removal_are_named(
+    ctl: Ctl, node: ServedNode, dry_run: list[str], members: list[int], unaware: list[str]
+) -> None:
+    node.backend.members = members
+    answer = ctl("node", "remove", "n3", "--yes", "--json", *dry_run).json
+    assert answer["unaware"] == unaware
+    assert any("of the removal: n2." in warning for warning in answer["warnings"]) == bool(unaware)
+
+
 def test_r092_node_cannot_remove_itself(ctl: Ctl, node: ServedNode) -> None:
     """The error suggests `clusterctl leave` instead."""
     run = ctl("delnode", "n1", "--yes")
