@@ -444,9 +444,15 @@ class Replica(ReplicaView):
         self._held, self._due_known, self._idle, self.steady = held, False, False, False
 
     def end_writes(self, reason: str, now: float) -> None:
-        """Refuse new writes and linearizable reads for good, with `reason`. Pending requests continue."""
+        """Refuse new writes and linearizable reads with `reason`, until `resume_writes`. Pending requests continue."""
         self._on_input(now)
         self._ended = reason
+        self._update()
+
+    def resume_writes(self, now: float) -> None:
+        """Undo `end_writes`."""
+        self._on_input(now)
+        self._ended = ""
         self._update()
 
     def on_left(self, now: float) -> None:

@@ -128,9 +128,9 @@ class GiveWay:
 
     # -- input -----------------------------------------------------------------------------------------------
 
-    def stop(self) -> None:
-        """Neither leave nor rejoin the ring from now on, because the cluster is shutting down."""
-        self._is_stopped = True
+    def set_stopped(self, is_stopped: bool) -> None:
+        """Neither leave nor rejoin the ring while the cluster is shutting down."""
+        self._is_stopped = is_stopped
 
     def on_store_status(self, now: float) -> None:
         failed = bool(self._replica.disk_trouble())

@@ -53,6 +53,7 @@ class Sleep:
         self._due: float | None = None
         self._powered_off_at: float | None = None
         self._is_stopped = False
+        self._is_paused = False
         self._proposal = b""
         self._refusal = ""
         self._retry, self._retry_at = _FIRST_RETRY, 0.0
@@ -90,6 +91,11 @@ class Sleep:
         """Decide nothing more, because this node is about to stop. It must not take a vote with it."""
         self._is_stopped, self._due = True, None
 
+    def set_paused(self, is_paused: bool, now: float) -> None:
+        """Decide nothing while the cluster is shutting down."""
+        self._is_paused = is_paused
+        self._due = now if self._is_needed() else None
+
     def next_timeout(self) -> float | None:
         return self._due
 
@@ -112,7 +118,7 @@ class Sleep:
 
     def _is_needed(self) -> bool:
         config = self._context.active_config.config
-        is_idle = self._is_stopped or config.quorum.forced
+        is_idle = self._is_stopped or self._is_paused or config.quorum.forced
         return not is_idle and any(node in config.sleeping for node in self._members)
 
     def _find_unsettled(self) -> str:

@@ -1,10 +1,11 @@
-"""Mutants of a shutdown of the whole cluster: P2."""
+"""Mutants of a shutdown of the whole cluster: P2 and P3."""
 
 from __future__ import annotations
 
 from tests.mutants.mutant import Mutant
 
 IN_ORDER = "a_shutdown_ends_writes_first_and_hosts_last"
+REMOVED = "a_removed_node_stops_no_node_that_knows_of_its_removal"
 
 
 def _mutant(name: str, old: str, new: str, why: str, story: str) -> Mutant:
@@ -52,8 +53,8 @@ MUTANTS: list[Mutant] = [
     ),
     _mutant(
         "waits-for-ever",
-        "self.deadline = min(self.deadline, now + end)",
-        "self.deadline = now + 1e6",
+        "return self._times.deadline",
+        "return self._times.deadline + 1e6",
         "One guest keeps all hosts on.",
         "a_shutdown_keeps_its_deadline_despite_a_guest",
     ),
@@ -129,14 +130,14 @@ MUTANTS: list[Mutant] = [
     ),
     _mutant(
         "never-hurries",
-        "0 if now >= self._hurry_at else ",
+        "0 if now >= self._times.hurry_at else ",
         "",
         "One slow guest leaves the others no time to shut down.",
         "a_shutdown_keeps_its_deadline_despite_a_guest",
     ),
     _mutant(
         "is-never-late",
-        "self.is_late = now >= self._late_at",
+        "self.is_late = now >= self._times.late_at",
         "self.is_late = False",
         "Guests still run when their hosts stop.",
         "a_shutdown_keeps_its_deadline_despite_a_guest",
@@ -144,7 +145,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "shutdown-keeps-quorum-for-a-guest",
         "clusterd/node/shutdown.py",
-        " or now >= (self._late_at + self.deadline) / 2:",
+        " or now >= (self._times.late_at + self.deadline) / 2:",
         ":",
         "story",
         "A guest that cannot be stopped keeps all hosts on.",
@@ -172,17 +173,87 @@ MUTANTS: list[Mutant] = [
     ),
     _mutant(
         "returns-a-vote",
-        "            self._sleep.stop()\n",
+        "            self._sleep.set_paused(True, now)\n",
         "",
         "A node that wakes during the shutdown gets its vote back.",
         "no_vote_returns_during_a_shutdown",
     ),
     _mutant(
         "gives-way",
-        "            self._give_way.stop()\n",
+        "            self._give_way.set_stopped(True)\n",
         "",
         "A node with a failed disk lets the others continue without it.",
         "no_node_gives_way_during_a_shutdown",
+    ),
+    _mutant(
+        "passes-an-order-on",
+        "return _Role.BYSTANDER, self._times",
+        "return _Role.AUTHOR, self._times",
+        "A removed node stops the cluster through a node that does not know of the removal.",
+        REMOVED,
+    ),
+    _mutant(
+        "passes-its-deadline-on",
+        "return _Role.AUTHOR, own",
+        "return _Role.AUTHOR, self._times",
+        "A removed node shortens the shutdown that another node begins.",
+        "a_deadline_is_not_passed_on",
+    ),
+    _mutant(
+        "returns-another-deadline",
+        "return _Role.FOLLOWER, returned",
+        "return _Role.FOLLOWER, self._times",
+        "A removed node shortens a shutdown through one of its followers.",
+        "a_deadline_is_not_passed_on_to_another_author",
+    ),
+    _mutant(
+        "returns-no-order",
+        "return _Role.FOLLOWER, returned",
+        "pass",
+        "The host that began a shutdown stays on if its daemon restarts.",
+        "a_daemon_that_restarts_during_a_shutdown_takes_part_again",
+    ),
+    _mutant(
+        "ignores-the-previous-version",
+        "return _Role.UNSTATED",
+        "return _Role.BYSTANDER",
+        "In a mixed cluster, the updated hosts stay on.",
+        "a_node_of_the_previous_version_can_begin_a_shutdown",
+    ),
+    _mutant(
+        "obeys-a-removed-node",
+        "            self._drop_void_orders()\n",
+        "",
+        "A node powers off although it has learned that the author was removed.",
+        REMOVED,
+    ),
+    _mutant(
+        "is-called-off-without-quorum",
+        "if self.stage < Stage.CLOSED:\n            self._drop_void_orders()",
+        "if True:\n            self._drop_void_orders()",
+        "A node that has given up its quorum stays on, and never has quorum again.",
+        "a_node_that_has_given_up_its_quorum_for_a_removed_node_stops_alone",
+    ),
+    _mutant(
+        "never-writes-again",
+        "self._context.replica.resume_writes(now)",
+        "pass",
+        "After a void order, a node stays read-only.",
+        REMOVED,
+    ),
+    _mutant(
+        "never-wakes-again",
+        "self._sleep.set_paused(False, now)",
+        "pass",
+        "After a void order, a sleeping node does not get its vote back.",
+        "a_sleeping_node_wakes_after_the_order_of_a_removed_node",
+    ),
+    _mutant(
+        "never-steps-down-again",
+        "self._give_way.set_stopped(False)",
+        "pass",
+        "After a void order, a node with a failed disk blocks the writes of the others.",
+        "a_node_steps_down_again_after_the_order_of_a_removed_node",
     ),
     Mutant(
         "shutdown-accepts-changes",

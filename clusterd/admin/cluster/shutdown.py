@@ -85,7 +85,7 @@ def _describe(node: Node, has_stopped: bool, is_able: bool) -> Host:
     if has_stopped and not is_able:
         reason = "stops only clusterd, because clusterd-power.socket is not active there"
     elif not has_stopped and node["online"]:
-        reason = "has not confirmed the shutdown; it may run a version of clusterd without this command"
+        reason = "has not confirmed the shutdown"
     elif not has_stopped and not is_asleep(node):
         reason = "was not reached"
     return {"id": node["id"], "name": node["name"], "off": reason is None, "reason": reason}

@@ -366,6 +366,17 @@ def test_a_stopped_cluster_can_change_its_version(former: OtherVersion, cluster:
     check_no_damage(cluster)
 
 
+@pytest.mark.parametrize("author", [1, 3], ids=["this version", "the former version"])
+def test_a_mixed_cluster_shuts_down_together(former: OtherVersion, cluster: Cluster, author: int) -> None:
+    for node in (1, 2):
+        upgrade(former, cluster, node)
+        cluster.wait_complete()
+    status, answer, errors = cluster.ctl(author, "shutdown")
+    assert (status, [one["off"] for one in answer["nodes"]]) == (0, [True] * 3), errors
+    wait_until(lambda: [cluster.exit_status(node) for node in (1, 2, 3)] == [0] * 3, "the end of all daemons")
+    assert f"shutdown: n{author} began it" in cluster.log(2)
+
+
 def test_the_former_version_continues_after_local_mode(former: OtherVersion, cluster: Cluster, tmp_path: Path) -> None:
     """The previous version continues with a tree that this version has changed in local mode."""
     with cluster.client(1) as client:

@@ -1,10 +1,14 @@
-"""Tests a shutdown of the whole cluster (P2). A guest is only the rank that its node publishes."""
+"""Tests a shutdown of the whole cluster (P2, P3). A guest is only the rank that its node publishes."""
 
 from __future__ import annotations
+
+import struct
 
 import pytest
 
 from clusterd.control.codes import STOP_RANK_KEY
+from clusterd.node.give_way import KEY as GIVES_WAY
+from clusterd.node.node import Node
 from clusterd.node.shutdown import STARTUP, Shutdown, Stage
 from tests.sim.checkers.changes import REFUSED
 from tests.sim.history import ACKED
@@ -244,4 +248,195 @@ def test_a_daemon_that_restarts_during_a_shutdown_takes_part_again(story: Story)
     s.start(1)
     s.until(lambda: part(s, 1).is_active, "node 1 to take part")
     set_rank(s, 2, 0)
+    powered_off(s, 1, 2, 3, within=STARTUP + 1.0)
+
+
+# -- whose order counts ------------------------------------------------------------------------------------------
+
+
+def send_order(s: StoryCluster, sender: NodeId, receiver: NodeId, ending: bytes) -> None:
+    """Send a fresh notice in the format of 0.4.0, followed by `ending`. It allows 60 s."""
+    host = s.stage.hosts[sender]
+    echo = int(s.stage.hosts[receiver].now() * 1000)
+    notice = b"\x63\x01" + struct.pack("!BIQQIII", Stage.GUESTS, 0, 1, echo, 25_000, 50_000, 60_000) + ending
+
+    def send(running: Node) -> None:
+        running.endpoint.send_to_peer(receiver, notice, host.now())
+        running.endpoint.request_poll()
+
+    host.do(send)
+
+
+def with_unaware_node(story: Story) -> StoryCluster:
+    """Return a cluster whose node 5 was removed while node 4 was off. Both run again, cut off from the others."""
+    s = story(5, administered=("remove",))
+    s.formed()
+    s.power_off(4, 5)
+    s.settled([1, 2, 3])
+    s.ready(1, 2, 3)
+    s.remove(5, at=1)
+    s.split([1, 2, 3], [4, 5])
+    s.start(4, 5)
+    s.settled([1, 2, 3], [4, 5])
+    return s
+
+
+def taking_part(s: StoryCluster, *nodes: NodeId) -> set[NodeId]:
+    return {node for node in nodes if part(s, node).is_active}
+
+
+def stops_no_node(s: StoryCluster) -> None:
+    """Node 4 obeys the removed node, and then meets the others. It learns of the removal, and works again."""
+    s.until(lambda: part(s, 4).is_active, "node 4 to obey")
+    no_ring = s.lose(lambda m: 4 in (m.author, m.receiver), times=None)  # so its notices arrive before it learns
+    s.split([1, 2, 3, 4], [5])
+    s.until(lambda: not part(s, 4).is_active, "node 4 to learn of the removal")
+    no_ring.left = 0
+    s.until(lambda: s.ring(1) == {1, 2, 3, 4}, "node 4 to join")
+    s.run(0.5)
+    assert taking_part(s, 1, 2, 3, 4) == set()
+    set_rank(s, 4, 0)
+    s.ready(1, 2, 3, 4)
+    s.acked(4, "works again")
+    s.run(STARTUP)
+    assert off(s) <= {5}
+    s.power_off(5)
+
+
+@pytest.mark.slow
+def test_a_removed_node_stops_no_node_that_knows_of_its_removal(story: Story) -> None:
+    s = with_unaware_node(story)
+    set_rank(s, 4, 1)
+    begin(s, 5)
+    stops_no_node(s)
+
+
+@full
+@pytest.mark.parametrize("ending", [b"", b"\x02"], ids=["as version 0.4.0", "as a follower"])
+def test_a_removed_node_gains_nothing_by_a_disguise(story: Story, ending: bytes) -> None:
+    s = with_unaware_node(story)
+    set_rank(s, 4, 1)
+    send_order(s, 5, 4, ending)
+    stops_no_node(s)
+
+
+@full
+def test_a_node_that_has_given_up_its_quorum_for_a_removed_node_stops_alone(story: Story) -> None:
+    s = with_unaware_node(story)
+    s.run(STARTUP)
+    set_rank(s, 4, 1)
+    begin(s, 5)
+    s.until(lambda: part(s, 4).is_active, "node 4 to obey")
+    s.cut((4, 5))
+    set_rank(s, 4, 0)
+    s.until(lambda: part(s, 4).stage is Stage.CLOSED, "node 4 to give up its quorum")
+    s.split([1, 2, 3, 4], [5])
+    s.until(lambda: 4 in off(s), "node 4 to power off")
+    s.ready(1, 2, 3)
+    s.acked(1, "goes on")
+    assert taking_part(s, 1, 2, 3) == set()
+    s.power_off(5)
+
+
+@full
+def test_a_sleeping_node_wakes_after_the_order_of_a_removed_node(story: Story) -> None:
+    s = cluster(story, 5, also=("remove",))
+    asleep(s, 4)
+    s.power_off(5)
+    s.settled([1, 2, 3])
+    s.ready(1, 2, 3)
+    s.remove(5, at=1)
+    s.split([1, 2, 3], [4, 5])
+    s.start(4, 5)
+    s.settled([1, 2, 3], [4, 5])
+    set_rank(s, 4, 1)
+    begin(s, 5)
+    s.until(lambda: part(s, 4).is_active, "node 4 to obey")
+    s.power_off(5)
+    s.heal()
+    s.until(lambda: votes(s) == [1, 1, 1, 1], "the vote of node 4", within=20.0)
+
+
+@full
+def test_a_node_steps_down_again_after_the_order_of_a_removed_node(story: Story) -> None:
+    s = with_unaware_node(story)
+    set_rank(s, 4, 1)
+    begin(s, 5)
+    s.until(lambda: part(s, 4).is_active, "node 4 to obey")
+    s.power_off(5)
+    s.heal()
+    s.ready(1, 2, 3, 4)
+    s.fill_disk(4)
+    s.acked(1, "x")
+    running = s.stage.hosts[1].node
+    assert running is not None
+    s.until(lambda: running.node_status.get_value(4, GIVES_WAY) is not None, "node 4 to offer that it steps down")
+    s.fill_disk(4, full=False)
+
+
+@pytest.mark.slow
+def test_a_shutdown_is_not_passed_on_and_waits_for_no_bystander(story: Story) -> None:
+    s = started(story(3))
+    s.disconnect(1, 3)
+    begin(s, 1)
+    powered_off(s, 1, 2, within=6.0)
+    assert taking_part(s, 3) == set()
+
+
+def two_orders(s: StoryCluster, second: NodeId) -> None:
+    """Node 2 has a short order from node 1, and a long one from `second`. Node 3 must use only the long one."""
+    set_rank(s, 2, 1)
+    s.disconnect(1, 3)
+    begin(s, 1, 10.0)
+    s.until(lambda: part(s, 2).is_active, "node 2 to take part")
+    begin(s, second, 60.0)
+    s.run(1.0)
+    left = [part(s, node).deadline - s.stage.hosts[node].now() for node in (2, 3)]
+    assert left == pytest.approx([9.0, 59.0], abs=0.5)
+    set_rank(s, 2, 0)
+    powered_off(s, 1, 2, 3, within=6.0)
+
+
+@pytest.mark.slow
+def test_a_deadline_is_not_passed_on(story: Story) -> None:
+    two_orders(started(story(3)), second=2)
+
+
+@full
+def test_a_deadline_is_not_passed_on_to_another_author(story: Story) -> None:
+    two_orders(started(story(3)), second=3)
+
+
+@pytest.mark.slow
+def test_a_node_of_the_previous_version_can_begin_a_shutdown(story: Story) -> None:
+    s = started(story(3))
+    send_order(s, 1, 2, b"")
+    send_order(s, 1, 3, b"")
+    s.until(lambda: off(s) >= {2, 3}, "both to power off")
+
+
+@full
+def test_a_shutdown_continues_without_the_node_that_began_it(story: Story) -> None:
+    s = started(story(3))
+    set_rank(s, 2, 1)
+    begin(s, 1)
+    s.until(lambda: taking_part(s, 2, 3) == {2, 3}, "the others to take part")
+    s.power_off(1)
+    s.run(4.0)
+    assert taking_part(s, 2, 3) == {2, 3}
+    set_rank(s, 2, 0)
+    s.until(lambda: off(s) >= {2, 3}, "the others to power off", within=1.0)
+
+
+@full
+def test_all_daemons_restart_in_turn_during_a_shutdown(story: Story) -> None:
+    s = started(story(3))
+    set_rank(s, 3, 1)
+    begin(s, 1)
+    s.run(0.5)
+    for node in (1, 2, 3):
+        s.kill(node)
+        s.start(node)
+        s.until(lambda: taking_part(s, 1, 2, 3) == {1, 2, 3}, f"node {node} to take part")
+        s.run(0.5)
     powered_off(s, 1, 2, 3, within=STARTUP + 1.0)
