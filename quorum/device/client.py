@@ -13,6 +13,11 @@ extension is a corosync-qnetd. It receives only what corosync-qdevice would send
 A witness treats a membership report as proof that the members are still together. If this process was paused, however,
 the other members may have formed a new ring and kept writing. This node therefore reports a ring only while its lease
 on that ring is valid.
+
+A node that can send but receives nothing must not report its ring to either kind of arbiter. It could win the vote
+without learning it, and the other nodes would have to assume that it has written. Such a node loses its quorum before
+it forms a ring. So after losing quorum, this node reports a ring only once the arbiter has answered a message sent
+since then. The report of the loss is such a message, and its answer usually arrives before the next ring has formed.
 """
 
 from __future__ import annotations
@@ -171,6 +176,7 @@ class DeviceClient:
         self._phase: Pause | Attempt | Established = Pause(math.inf)  # until the first ring has formed
         self._failures = 0
         self._quorate = True
+        self._quorum_lost_at = -math.inf
         self._problem = ""  # as logged; "" once the arbiter has answered a heartbeat
         self._seq = 0
         self._heartbeat = Heartbeat(now)
@@ -286,6 +292,7 @@ class DeviceClient:
     def set_quorum(self, quorate: bool, members: Sequence[NodeId], configured: Sequence[NodeId], now: float) -> None:
         """Report this node's quorum state to the arbiter, with the current members and the configured nodes."""
         if self._quorate and not quorate:
+            self._quorum_lost_at = now
             self._hurry(now)
         self._quorate = quorate
         self._reports.set_verdict(quorate, members, configured)
@@ -509,7 +516,11 @@ class DeviceClient:
     def _report(self, now: float) -> None:
         """Send all changes that the arbiter has not received yet."""
         has_lease = self._has_lease(now)
-        while isinstance(self._phase, Established) and (message := self._reports.next_message(has_lease)) is not None:
+        hears_arbiter = self._heartbeat.answered >= self._quorum_lost_at
+        while isinstance(self._phase, Established):
+            message = self._reports.next_message(has_lease, hears_arbiter)
+            if message is None:
+                return
             self._request(message, now)
 
     def _run_heuristics(self, now: float, regular: bool = False) -> None:

@@ -86,11 +86,13 @@ class Reports:
         """The ring that was last reported on this connection. The arbiter's votes apply to this ring."""
         return self._sent.membership.ring if self._sent.membership is not None else NO_RING
 
-    def next_message(self, has_lease: bool) -> Message | None:
+    def next_message(self, has_lease: bool, hears_arbiter: bool) -> Message | None:
         """Return the next message to send to the arbiter, or None. The caller assigns its sequence number.
 
-        has_lease: True if this node is certain that all members are still in the ring. If False, the member list is
-                   withheld from an arbiter that has the witness extension.
+        has_lease:     True if this node is certain that all members are still in the ring. If False, the member list is
+                       withheld from an arbiter that has the witness extension.
+        hears_arbiter: True if the arbiter has answered a message that was sent since this node last lost its quorum. If
+                       False, the member list is withheld from any arbiter.
         """
         sent, config, verdict, passed = self._sent, self._config, self._verdict, self.heuristics.passed
         if config is None:
@@ -100,7 +102,7 @@ class Reports:
             sent.config = config
             nodes = tuple(map(ListedNode, config.nodes))
             return Message(MessageKind.NODE_LIST, list_type=kind, config_version=config.version, nodes=nodes)
-        is_due = self._membership_is_due()
+        is_due = hears_arbiter and self._membership_is_due()
         self.awaits_lease = is_due and sent.witness and not has_lease
         if is_due and not self.awaits_lease:
             return self._membership_message()

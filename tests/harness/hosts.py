@@ -122,6 +122,13 @@ class NamespaceHost:
     def ignore(self, *others: NamespaceHost) -> None:
         """Drop all packets that arrive from these hosts, and no longer those from the hosts of earlier calls."""
         rules = "".join(f'iifname != "lo" ip saddr & 0.0.0.255 == 0.0.0.{other.number} drop; ' for other in others)
+        self._filter_input(rules)
+
+    def ignore_all(self) -> None:
+        """Drop all packets that arrive from other hosts, until the next call of `ignore`."""
+        self._filter_input('iifname != "lo" drop; ')
+
+    def _filter_input(self, rules: str) -> None:
         chain = f"chain input {{ type filter hook input priority -10; {rules}}};"
         self.run("nft", "-f", "-", stdin=f"table ip apart\ndelete table ip apart\ntable ip apart {{ {chain} }}\n")
 

@@ -48,6 +48,15 @@ MUTANTS: list[Mutant] = [
         harness="story:test_a_node_without_a_lease_reports_no_ring",
     ),
     Mutant(
+        "ring-reported-by-a-deaf-node",
+        "quorum/device/reports.py",
+        "hears_arbiter and self._membership_is_due()",
+        "self._membership_is_due()",
+        "L1",
+        "W1: a node that receives nothing wins the vote without learning it, so the other node stops too.",
+        harness="story:test_a_node_that_receives_nothing_does_not_stop_the_other",
+    ),
+    Mutant(
         "less-than-half-gets-the-vote",
         WITNESS,
         "    if not good or 2 * votes < stores.total:\n",

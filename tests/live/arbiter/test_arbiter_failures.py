@@ -145,3 +145,12 @@ def test_the_nodes_in_the_table_continue(site: Site, failures: tuple[str, ...]) 
                 exchanged = site.check([1], [2]) == [2]
             else:
                 site.check(expected_after(failures[:count], exchanged))
+
+
+@pytest.mark.parametrize("deaf", [1, 2] * 3)
+def test_a_node_that_receives_nothing_does_not_stop_the_other(site: Site, deaf: int) -> None:
+    """Each case is repeated, because it depends on the moment whether TCP still sends that node's next message."""
+    site.repair()
+    with check_safety(site.nodes, site.repair):
+        site.nodes[deaf - 1].ignore_all()
+        site.check([3 - deaf])

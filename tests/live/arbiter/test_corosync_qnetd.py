@@ -75,6 +75,14 @@ def test_the_remaining_node_continues(nodes: list[NamespaceHost], victim: int) -
     wait_until(lambda: able_nodes(nodes) == [remaining.number])
 
 
+@pytest.mark.parametrize("victim", [0, 1])
+def test_a_node_that_receives_nothing_does_not_stop_the_other(nodes: list[NamespaceHost], victim: int) -> None:
+    healthy = nodes[1 - victim]
+    nodes[victim].ignore_all()
+    wait_until(lambda: len(client_of(healthy).status()["ring"]["members"]) == 1)
+    wait_until(lambda: able_nodes(nodes) == [healthy.number])
+
+
 def test_both_nodes_must_return_after_a_power_cut(nodes: list[NamespaceHost]) -> None:
     """One node alone is quorate but read-only, because the other one may have newer writes."""
     one, two = nodes

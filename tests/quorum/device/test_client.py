@@ -91,6 +91,44 @@ def test_a_witness_gets_the_members_only_with_a_lease(witness: bool, reported: b
     assert [message.list_type for message in world.received].count(ListType.MEMBERSHIP) == 1
 
 
+def reported_rings(world: ScriptedArbiter) -> list[int]:
+    """Return the sequence numbers of the rings that the arbiter has received."""
+    lists = [message for message in world.received if message.list_type == ListType.MEMBERSHIP]
+    return [message.ring.seq for message in lists if message.ring is not None]
+
+
+@pytest.mark.parametrize("witness", [True, False])
+def test_a_node_that_receives_nothing_reports_no_ring(witness: bool) -> None:
+    """It could win the vote without learning it."""
+    world = connected(witness)
+    world.run(0.1)
+    world.answers = False
+    world.client.set_quorum(False, [1, 2], [1, 2], world.now)
+    world.run(0.2)
+    world.client.set_membership(NEXT, [1], stores_of(NEXT, 1), world.now)
+    world.run(1.0)
+    assert reported_rings(world) == [RING.seq]
+
+
+@pytest.mark.parametrize(("forming", "waiting"), [(0.15, 0.0), (0.04, 0.06)])
+def test_the_arbiter_answers_while_the_next_ring_forms(forming: float, waiting: float) -> None:
+    """The report is due one round trip after the loss of quorum, so it waits only for a distant arbiter."""
+    world = connected(delay=0.1)
+    world.client.set_quorum(False, [1, 2], [1, 2], world.now)
+    world.run(forming)
+    world.client.set_membership(NEXT, [1], stores_of(NEXT, 1), world.now)
+    world.run(waiting + 0.001)
+    assert reported_rings(world) == [RING.seq, NEXT.seq]
+
+
+def test_a_node_that_has_kept_its_quorum_reports_at_once() -> None:
+    """After a planned stop of the other node, the arbiter has only seconds to vote."""
+    world = connected(delay=0.1)
+    world.client.set_membership(NEXT, [1], stores_of(NEXT, 1), world.now)
+    world.run(0.0)
+    assert reported_rings(world) == [RING.seq, NEXT.seq]
+
+
 def test_a_witness_gets_the_members_only_with_their_stores() -> None:
     world = connected()
     world.kinds()

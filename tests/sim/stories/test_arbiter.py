@@ -68,6 +68,36 @@ def test_the_survivor_continues_within_two_seconds(story: Story) -> None:
     assert (s.on_disk(call), s.kind(1)) == ({1, 2}, "majority")
 
 
+def survive_deaf_node(s: StoryCluster, deaf: NodeId) -> None:
+    """Drop all packets on their way to one of two nodes. The other node must continue."""
+    healthy = 3 - deaf
+    s.cut((healthy, deaf))
+    s.arbiter.to_node[deaf].cut += 1
+    s.until(lambda: s.ring(healthy) == {healthy} and s.writable(healthy), f"node {healthy} alone", within=4.0)
+    call = s.acked(healthy, "x")
+    s.run(3.0)
+    assert s.quorate() == {healthy}
+    reconnect(s)
+    s.formed()
+    assert s.visible(call) == {1, 2}
+
+
+def test_a_node_that_receives_nothing_does_not_stop_the_other(story: Story) -> None:
+    """The tie breaker favors node 1, and its messages still reach the arbiter. It would never learn that it has won."""
+    survive_deaf_node(with_arbiter(story), 1)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("deaf", [1, 2])
+@pytest.mark.parametrize("setup", [ArbiterSetup(), ArbiterSetup(delay=0.1), ArbiterSetup(COROSYNC)])
+def test_either_node_may_stop_receiving_at_any_moment(story: Story, setup: ArbiterSetup, deaf: NodeId) -> None:
+    """The fault begins at different times between two heartbeats."""
+    s = with_arbiter(story, arbiter=setup)
+    for step in range(4):
+        s.run(3.0 + 0.13 * step)
+        survive_deaf_node(s, deaf)
+
+
 def test_the_arbiter_is_away_when_a_node_dies(story: Story) -> None:
     """Without the arbiter, one of two nodes has no quorum. It continues as soon as the arbiter returns."""
     s = with_arbiter(story)
