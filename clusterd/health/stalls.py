@@ -1,6 +1,6 @@
 """Recognizes interruptions that longer timeouts would have bridged. Times are seconds on the caller's clock.
 
-The cluster lengthens its timeouts by itself only for stalls of the network, and only if totem.token is not set
+The cluster lengthens its timeouts by itself only for short stalls of the network, and only if totem.token is not set
 (clusterd/reconfig/timeout_policy.py). What remains is the administrator's choice, because it slows every failover.
 """
 

@@ -28,9 +28,12 @@ HEADROOM = 1.25
 """The factor between a need and the timeout that is chosen for it, so that small changes cause no further step."""
 LOWERING = 2 / 3
 QUIET = 600.0
-SHORT_STALL, LONGEST_STALL = 2.0, 5.0
-"""A silence of up to SHORT_STALL counts the first time, and a longer one only if it is repeated. One of more than
-LONGEST_STALL is an outage, which no timeout should hide."""
+STALL_TOKEN = 3.0
+"""The longest timeout that stalls can cause. It is corosync's default: a longer one would slow down every failover."""
+LONGEST_STALL = 2.0
+"""A longer silence is an outage, which STALL_TOKEN would not bridge."""
+RECENT = 5.0
+"""A stall that ended longer ago was measured while the cluster did not choose its timeouts, and is ignored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,8 +47,9 @@ class Need:
 
     @property
     def token(self) -> float:
-        """The timeout to choose for this need, if there were no upper limit."""
-        return _round_up(HEADROOM * self.least)
+        """The timeout to choose for this need. It may exceed LONGEST_TOKEN."""
+        token = _round_up(HEADROOM * self.least)
+        return min(token, STALL_TOKEN) if self.cause is Cause.STALL else token
 
 
 def measured_need(round_trips: Mapping[NodeId, float], rotation: float) -> Need:
@@ -93,9 +97,9 @@ class TimeoutPolicy:
         self._chosen_at = now
         self._kept, self._kept_until = Need(0.0), now
         self._stall: Stall | None = None  # the longest one that may still cost the quorum
-        self._doubtful_at = -math.inf  # the end of the last stall that counts only if it is repeated
+        self._costly_at = -math.inf  # the end of the last stall that has cost the quorum
         self._quorate = False
-        self._lost_at = self._gained_at = -math.inf
+        self._gained_at = -math.inf
 
     def on_choice(self, now: float) -> None:
         """Begin a new quiet period, because a timeout has been chosen or repeated."""
@@ -104,8 +108,6 @@ class TimeoutPolicy:
     def on_verdict(self, quorate: bool, now: float) -> None:
         if quorate and not self._quorate:
             self._gained_at = now
-        elif self._quorate and not quorate:
-            self._lost_at = now
         self._quorate = quorate
 
     def keep(self, need: Need, now: float) -> None:
@@ -114,9 +116,12 @@ class TimeoutPolicy:
             self._kept, self._kept_until = need, now + self.quiet
 
     def on_stalls(self, stalls: Iterable[Stall], token: float, now: float) -> None:
-        """Judge the stalls since the last call. Call this regularly, because quorum may be lost just after a stall."""
+        """Judge the stalls since the last call. Call this regularly, because quorum may be lost just after a stall.
+
+        A stall raises the timeout only if it costs the quorum, and if another one did so within the quiet period.
+        """
         for new in stalls:
-            is_recent = now - new.ended < LONGEST_STALL
+            is_recent = now - new.ended < RECENT
             if (
                 is_recent
                 and new.seconds <= LONGEST_STALL
@@ -126,16 +131,15 @@ class TimeoutPolicy:
         stall = self._stall
         if stall is None:
             return
-        least = STALLS * stall.seconds
+        least = min(STALLS * stall.seconds, STALL_TOKEN)
         if self._quorate and self._gained_at <= stall.began:  # the present timeout was enough, but a lower may not be
             least = min(least, token)
             self._stall = stall if now < stall.ended + token else None
         else:
             self._stall = None
-            is_certain = stall.seconds <= SHORT_STALL and self._lost_at >= stall.began
-            is_repeated = self._doubtful_at <= stall.began < self._doubtful_at + self.quiet
-            self._doubtful_at = stall.ended
-            if not (is_certain or is_repeated):
+            is_repeated = self._costly_at <= stall.began < self._costly_at + self.quiet
+            self._costly_at = stall.ended
+            if not is_repeated:
                 return
         self.keep(Need(least, Cause.STALL, stall.seconds, stall.peer), now)
 
@@ -147,7 +151,8 @@ class TimeoutPolicy:
         need = _greatest([measured, self._kept]) if now < self._kept_until else measured
         if need.least > choice.token and choice.token < LONGEST_TOKEN:
             return TimeoutChoice(choice.lowerings, min(need.token, LONGEST_TOKEN), need.cause, need.measured, need.peer)
-        lower, waited = max(DEFAULT_TOKEN, _round_up(LOWERING * choice.token)), now - self._chosen_at
+        lower = _next_lower(choice)
+        waited = now - self._chosen_at
         if lower == choice.token or waited < self.quiet / 2:
             return None
         if need.token > lower:
@@ -155,6 +160,17 @@ class TimeoutPolicy:
         if is_lowest and self._quorate and waited >= self.quiet and choice.lowerings < MAX_LOWERINGS:
             return TimeoutChoice(choice.lowerings + 1, lower)
         return None
+
+
+def _next_lower(choice: TimeoutChoice) -> float:
+    """Return the timeout after the next lowering.
+
+    Version 0.4.0 chose more than STALL_TOKEN for stalls. Its steps stop at STALL_TOKEN, because a node that still sees
+    stalls would object to a step below it, and so keep the longer timeout.
+    """
+    is_too_long = choice.cause is Cause.STALL and choice.token > STALL_TOKEN
+    floor = STALL_TOKEN if is_too_long else DEFAULT_TOKEN
+    return max(floor, _round_up(LOWERING * choice.token))
 
 
 def _greatest(needs: list[Need]) -> Need:

@@ -43,21 +43,40 @@ def test_distance_raises_the_timeout(round_trip: float, rotation: float, token: 
     assert (proposed and proposed.token) == token
 
 
+def stalled_once() -> TimeoutPolicy:
+    """Return a policy for which the next stall is a repetition."""
+    policy = quorate()
+    stall(policy, 1.0, 0.5, DEFAULT)
+    return policy
+
+
 def test_only_a_stall_that_costs_the_quorum_raises_the_timeout() -> None:
-    assert stall(quorate(), 10.0, 0.4, DEFAULT, costly=False) is None
-    assert stall(quorate(), 10.0, 1.0, DEFAULT) == 3.2
+    assert stall(stalled_once(), 10.0, 0.4, DEFAULT, costly=False) is None
+    assert stall(stalled_once(), 10.0, 0.4, DEFAULT) == 1.3
+
+
+@pytest.mark.parametrize("present, token", [(0.6, 3.0), (2.9, 3.0), (3.0, None), (5.7, None)])
+def test_stalls_raise_the_timeout_to_three_seconds_at_most(present: float, token: float | None) -> None:
+    assert stall(stalled_once(), 10.0, 1.9, TimeoutChoice(0, present)) == token
+
+
+@pytest.mark.parametrize("present, token", [(10.0, 6.7), (3.7, 3.0)])
+def test_stalls_do_not_keep_a_timeout_above_three_seconds(present: float, token: float) -> None:
+    """Version 0.4.0 has chosen it."""
+    stored = TimeoutChoice(0, present, Cause.STALL)
+    assert stall(quorate(), QUIET, 1.9, stored, costly=False) == token
 
 
 def test_the_quorum_may_be_lost_just_after_a_stall() -> None:
-    policy = quorate()
+    policy = stalled_once()
     stall(policy, 10.0, 0.4, DEFAULT, costly=False)
     policy.on_verdict(False, 10.6)
     policy.on_stalls([], 0.6, 11.4)
     assert policy.decide(DEFAULT, CALM, True, 11.4) == TimeoutChoice(0, 1.3, Cause.STALL, 10.4 - 10.0, 2)
 
 
-@pytest.mark.parametrize("seconds, again, token", [(3.0, 60.0, 9.4), (3.0, 2 * QUIET, None), (6.0, 60.0, None)])
-def test_a_long_stall_counts_only_if_it_is_repeated(seconds: float, again: float, token: float | None) -> None:
+@pytest.mark.parametrize("seconds, again, token", [(1.5, 60.0, 3.0), (1.5, 2 * QUIET, None), (4.0, 60.0, None)])
+def test_a_stall_counts_only_if_it_is_short_and_repeated(seconds: float, again: float, token: float | None) -> None:
     policy = quorate()
     assert stall(policy, 10.0, seconds, DEFAULT) is None
     assert stall(policy, 10.5, seconds, DEFAULT) is None, "the same one, to another peer"

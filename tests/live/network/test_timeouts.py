@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from clusterd.node.timeouts import INTERVAL
 from tests.harness.cluster import Cluster, clusterctl
 from tests.harness.hosts import hosts
 from tests.harness.relay import Relay
@@ -44,6 +45,29 @@ def test_a_line_that_becomes_slow_raises_the_timeouts(lab: Lab) -> None:
     cluster.start(1)
     assert cluster.status(1)["ring"]["token_s"] > 2.3
     assert "token" not in cluster.config(1).read_text()
+
+
+def test_only_a_cable_that_is_pulled_repeatedly_raises_the_timeouts(lab: Lab) -> None:
+    cluster = lab(3, links=1)
+
+    def tokens() -> set[float]:
+        return {cluster.status(node)["ring"]["token_s"] for node in (1, 2, 3)}
+
+    def pull_cable() -> None:
+        """Disconnect node 3 until it is excluded, and wait until the nodes have judged that."""
+        cluster.cut("1,2", "3")
+        cluster.wait_ring(1, 2)
+        cluster.heal()
+        cluster.wait_complete()
+        judged_at = time.monotonic() + 3 * INTERVAL
+        wait_until(lambda: tokens() != {0.6} or time.monotonic() > judged_at, "the nodes' next measurements")
+
+    pull_cable()
+    assert tokens() == {0.6}
+    pull_cable()
+    wait_until(lambda: min(tokens()) > 0.6, "longer timeouts")
+    assert max(tokens()) <= 3.0
+    assert "has stalled for" in output(cluster, "status")
 
 
 def test_the_way_out_of_timeouts_that_are_too_short_needs_no_quorum(lab: Lab) -> None:

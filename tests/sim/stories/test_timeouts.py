@@ -6,6 +6,7 @@ import re
 
 import pytest
 
+from clusterd.records.timeout_choice import Cause, TimeoutChoice
 from tests.sim.stories.language import StoryCluster
 from tests.sim.stories.story import Story
 
@@ -14,12 +15,20 @@ pytestmark = pytest.mark.timeout(600)  # enough for a busy machine
 QUIET = 600.0  # seconds, as in the product
 
 
-def raised(s: StoryCluster, seconds: float = 1.0) -> float:
-    """Form the cluster, let it stall once, and return the token timeout that all nodes then use."""
+def stall_and_recover(s: StoryCluster, seconds: float = 1.0, *nodes: int, loses: bool = False) -> None:
+    """Let the network stall, and run until the running nodes have a ring again and have judged the stall."""
+    s.stall(seconds, *nodes, loses=loses)
+    s.run(2.0)
+    s.until(lambda: len(s.rings()) == 1, "one ring")
+
+
+def raised(s: StoryCluster) -> float:
+    """Form the cluster, let it stall twice, and return the token timeout that all nodes then use."""
     s.formed()
     s.run(1.0)
-    s.stall(seconds)
-    s.until(lambda: min(s.tokens()) > 2 * seconds, "longer timeouts")
+    stall_and_recover(s)
+    s.stall(1.0)
+    s.until(lambda: min(s.tokens()) > 2.0, "longer timeouts")
     s.formed()
     s.run(1.5)
     (token,) = s.tokens()
@@ -180,7 +189,7 @@ def test_the_timeouts_stay_long_enough_for_a_far_node_that_is_off(story: Story) 
         (1.0, False, 3),
         *(
             pytest.param(*one, 30, marks=pytest.mark.full)
-            for one in ((1.0, False), (1.0, True), (0.4, False), (0.4, True), (3.0, True))
+            for one in ((1.0, False), (1.0, True), (0.4, False), (0.4, True), (1.4, True))
         ),
     ],
 )
@@ -197,26 +206,85 @@ def test_regular_stalls_cost_the_quorum_at_most_twice(story: Story, seconds: flo
     assert "has stalled for" in s.token_reason(1)
 
 
+def test_one_pulled_cable_does_not_slow_down_failover(story: Story) -> None:
+    s = story(3, quiet=QUIET)
+    s.formed()
+    s.run(1.0)
+    stall_and_recover(s, 1.5, 3, loses=True)
+    assert (s.lapses(3), s.tokens()) == (1, {0.6})
+    s.power_off(2)
+    s.until(lambda: s.ring(1) == {1, 3}, "a ring without node 2", within=0.9)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("loses", [True, False])
+@pytest.mark.parametrize("seconds", [0.5, 0.8, 1.5, 4.0])
+@pytest.mark.parametrize("nodes", [2, 5])
+def test_a_single_stall_raises_nothing(story: Story, nodes: int, seconds: float, loses: bool) -> None:
+    """It counts once for all peers. Packets that it holds back do not count as distance either."""
+    s = story(nodes, quiet=QUIET)
+    s.formed()
+    s.run(2.0)
+    stall_and_recover(s, seconds, loses=loses)
+    s.run(3.0)
+    assert s.tokens() == {0.6}
+
+
+@pytest.mark.slow
+def test_repeated_stalls_raise_the_timeout_to_three_seconds_at_most(story: Story) -> None:
+    s = story(3, quiet=QUIET)
+    s.formed()
+    s.run(1.0)
+    for _ in range(3):
+        stall_and_recover(s, 1.5, 3, loses=True)
+    assert (s.lapses(3), s.tokens()) == (2, {3.0})
+
+
+@pytest.mark.full
+def test_distance_gets_more_than_stalls_do(story: Story) -> None:
+    s = story(3, quiet=QUIET)
+    assert raised(s) == 3.0
+    s.set_round_trip(0.9)
+    s.until(lambda: min(s.tokens()) > 4 * 0.9, "timeouts for the distance", within=40.0)
+
+
+@pytest.mark.full
+def test_a_longer_timeout_for_stalls_is_followed_and_then_lowered(story: Story) -> None:
+    """Version 0.4.0 proposes and stores such a timeout. Stalls that continue keep only 3 s of it."""
+    s = story(3, quiet=20.0)
+    s.formed()
+    host = s.stage.hosts[3]
+    assert host.node is not None
+    host.node.timeouts.receive(3, b"\x01" + TimeoutChoice(0, 3.3, Cause.STALL, 1.05, 1).encode(), host.now())
+    s.run(0.5)
+    s.restarted(3)
+    s.until(lambda: s.tokens() == {3.3}, "the stored timeout on all nodes")
+    for _ in range(16):
+        stall_and_recover(s, 1.4)
+    assert s.tokens() == {3.0}
+
+
 def test_a_paused_or_restarted_peer_is_no_stall(story: Story) -> None:
     """Node 1 loses its quorum each time, but the network is not the cause, so detection stays fast."""
     s = story(2, quiet=QUIET)
     s.formed()
     s.run(1.5)
-    s.pause(2, 1.0)
-    s.formed()
-    s.run(1.5)
+    for _ in range(2):
+        s.pause(2, 1.0)
+        s.formed()
+        s.run(1.5)
     s.power_off(2)
     s.run(1.0)
     s.formed()
     s.run(2.0)
-    assert (s.lapses(1), s.tokens()) == (2, {0.6})
+    assert (s.lapses(1), s.tokens()) == (3, {0.6})
 
 
 @pytest.mark.full
 def test_partitions_are_no_stalls(story: Story) -> None:
-    """No timeout should hide a long partition, and a single one of a few seconds is no reason for ten."""
+    """The longest timeout for stalls would not bridge them, so they raise nothing even if they are repeated."""
     s = story(3, quiet=QUIET)
-    for seconds in (7.0, 7.0, 3.0):
+    for seconds in (4.0, 4.0, 2.5):
         s.formed()
         s.run(2.0)
         s.stall(seconds, 3, loses=True)
@@ -249,7 +317,7 @@ def test_the_choice_survives_a_restart_of_all_nodes(story: Story) -> None:
     s.power_off(1, 2)
     s.start(1, 2)
     assert (s.tokens(), s.version(1)) == ({token}, 1)
-    assert re.search(r"has stalled for 11\d\d ms", s.token_reason(1))  # as either node has measured it
+    assert re.search(r"has stalled for 1[01]\d\d ms", s.token_reason(1))  # as either node has measured it
 
 
 @pytest.mark.full
@@ -271,6 +339,7 @@ def test_a_node_that_missed_the_raise_takes_it(story: Story) -> None:
     s.formed()
     s.leave(3)
     s.run(1.0)
+    stall_and_recover(s)
     s.stall(1.0)
     s.until(lambda: min(s.tokens()) > 2.0, "longer timeouts")
     s.formed()
@@ -298,6 +367,7 @@ def test_members_that_cannot_store_a_longer_timeout_keep_leases_short(story: Sto
     s = story(3, quiet=QUIET)
     s.formed()
     s.run(1.0)
+    stall_and_recover(s)
     s.hang_disk(1, 2)
     s.stall(1.0)
     s.until(lambda: s.token(3) > 2.0 and s.quorate() == {1, 2, 3}, "a longer timeout at node 3")
@@ -322,7 +392,7 @@ def test_a_longer_timeout_waits_for_the_arbiter(story: Story) -> None:
 
 def miss_lowering(s: StoryCluster) -> None:
     """Let nodes 1 and 2 lower their timeouts, and then cut off node 3, which has a fresh lease of the old length."""
-    token = raised(s, 1.8)
+    token = raised(s)
     rule = s.lose(lambda m: m.receiver == 3 and m.kind == "multicast" and s.lowerings(1) > 0, times=None)
     s.until(lambda: max(s.token(1), s.token(2)) < token, "the first step", within=30.0)
     s.split([1, 2], [3])
