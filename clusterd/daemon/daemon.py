@@ -492,6 +492,7 @@ class Daemon:
                 self._event_log.on_store_status()
                 self.handlers.on_store_status()
                 self._verifier.on_store_status()
+                self._periodic.check_device_votes()
             case Persist():
                 receipt = event.receipt
                 self._state_files.write(
@@ -618,6 +619,7 @@ class Daemon:
         self._views.problems.restart = compare_configs(self._files.config, event.config).needs_restart
         self._periodic.check_certificates_soon()
         self.handlers.admission.on_config_applied()
+        self.handlers.device_votes.on_config(event)
         self.handlers.local.specials.count_members_change()
         if event.config.gids != self._gids:
             self._gids = event.config.gids

@@ -111,6 +111,11 @@ class PeriodicTasks:
         """Check the certificates soon, because the nodes or their addresses have changed, or the clock was set."""
         self._renew_at = min(self._renew_at, self._loop.time() + RENEWAL_DELAY)
 
+    def check_device_votes(self) -> None:
+        """Run the tasks now if a node has just left the cluster, so that the arbiter gets its votes at once."""
+        if self._device_votes.is_due:
+            self._on_timer()
+
     def close(self) -> None:
         self._checks.stop()
         if self._task is not None:

@@ -105,6 +105,7 @@ def test_r215_nodes_come_and_go_beside_the_arbiter(site: ArbiterSite) -> None:
     before = site.credentials()
     site.three.ctl("leave", "--yes")
     wait_until(lambda: site.votes == (1, 2))
+    wait_until(lambda: "1 vote now, because a node has left" in site.one.ctl("log").stdout)  # not after a timeout
     wait_until(lambda: site.credentials().key != before.key)  # the removed node had the previous one
     assert len(site.credentials().nodes) == 2
     wait_until(lambda: "A,V,NMW" in site.two.run_line("pvecm status").stdout)

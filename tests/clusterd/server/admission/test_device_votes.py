@@ -8,8 +8,10 @@ import pytest
 
 from clusterd.config import amend, device_section
 from clusterd.config.draft import ConfigDraft
+from clusterd.config.reload import compare_configs
 from clusterd.config.schema import NodeSelector, load_config
 from clusterd.control.errors import ConfigRefused
+from clusterd.reconfig.active_config import ConfigApplied
 from clusterd.server.admission.device_votes import IDLE_TIMEOUT, DeviceVotes
 from tests.clusterd.server.admission.test_admission import Cluster
 
@@ -49,6 +51,23 @@ async def test_an_interrupted_command_is_completed(world: World) -> None:
     await world.wait(0.2)
     assert world.votes == 0
     assert world.cluster.log == ["the quorum device has 0 votes now, to suit the nodes"]
+
+
+@pytest.mark.parametrize(
+    ("initiator", "members", "votes"), [("n3", {1, 2}, 1), ("n3", {1, 2, 3}, 0), ("n1", {1, 2}, 0)]
+)
+async def test_no_timeout_is_awaited_once_a_node_has_removed_itself_and_left_the_ring(
+    world: World, initiator: str, members: set[int], votes: int
+) -> None:
+    """A command on another node restores the votes itself, and `recover` may have more nodes to remove first."""
+    before = world.cluster.config
+    world.edit(lambda draft: device_section.step_towards(draft, 0))
+    world.edit(lambda draft: amend.remove_node(draft, 3))
+    world.cluster.online = frozenset(members)
+    config = world.cluster.config
+    world.device.on_config(ConfigApplied(config, compare_configs(before, config), initiator))
+    await world.device.check()
+    assert world.votes == votes
 
 
 async def test_only_the_first_member_acts(world: World) -> None:
