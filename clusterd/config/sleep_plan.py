@@ -57,7 +57,8 @@ def call_off_sleep(draft: ConfigDraft, node: int) -> None:
 def step_to_wake(draft: ConfigDraft, node: int, wanted: int) -> None:
     """Make the next change that returns the `wanted` votes to a sleeping node. The last one removes the mark.
 
-    The quorum device is left without votes. If each waking node restored them, two would undo each other's steps.
+    The quorum device is left without votes. Only the last node that wakes restores them (clusterd/node/sleep.py),
+    because two nodes would undo each other's steps.
     """
     votes = node_votes(draft, node)
     if votes < wanted and not device_section.has_votes(draft, 0):

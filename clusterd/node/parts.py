@@ -136,6 +136,7 @@ class Parts:
         self.housekeeping.on_store_event(event, now)
         self.device.on_store_status(now)
         self.give_way.on_store_status(now)
+        self.sleep.on_progress(now)
         self.events.append(event)
 
     def _publish_store_trouble(self, state: str, now: float) -> None:

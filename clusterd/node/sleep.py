@@ -10,7 +10,8 @@ on its disk, and followed by the voter set on its disk. The node powers off once
 - Without the voter set, the store would need the sleeper for its writes.
 
 In any other boot than the marked one, the node proposes its own votes as soon as it has caught up. No other node does
-so, and therefore a node that is off gets no vote.
+so, and therefore a node that is off gets no vote. Nodes' votes change only while the arbiter has none
+(quorum/overlap.py), so the last node that wakes then proposes the arbiter's votes too.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from __future__ import annotations
 from collections import deque
 from functools import partial
 
-from clusterd.config import amend, sleep_plan
+from clusterd.config import amend, device_section, sleep_plan
+from clusterd.config.amend import Edit
 from clusterd.config.draft import ConfigDraft
 from clusterd.config.sleep_plan import SleepMark
 from clusterd.node.events import NodeEvent, PowerOff
@@ -54,6 +56,7 @@ class Sleep:
         self._powered_off_at: float | None = None
         self._is_stopped = False
         self._is_paused = False
+        self._owes_device_votes = False  # True from this node's waking until the arbiter has its votes again
         self._proposal = b""
         self._refusal = ""
         self._retry, self._retry_at = _FIRST_RETRY, 0.0
@@ -84,8 +87,18 @@ class Sleep:
 
     def on_concluded(self, event: ChangeConcluded, now: float) -> None:
         """Handle the outcome of a change that this node has proposed."""
-        if event.change_id == self._proposal and event.reasons:
+        if event.change_id != self._proposal:
+            return
+        if event.reasons:
             self._on_refused(event.reasons[0], now)
+        else:
+            self._retry_at = now
+            self.on_progress(now)
+
+    def on_progress(self, now: float) -> None:
+        """Let a waking node check at once for its next step, because the cluster may survive no failure until then."""
+        if self._owes_device_votes and self._is_needed():
+            self._due = now
 
     def stop(self) -> None:
         """Decide nothing more, because this node is about to stop. It must not take a vote with it."""
@@ -102,7 +115,7 @@ class Sleep:
     def handle_timeout(self, now: float) -> None:
         context, config = self._context, self._context.active_config.config
         self._due = now + INTERVAL if self._is_needed() else None
-        is_settled = self._due is not None and not self._find_unsettled()
+        is_settled = self._due is not None and self._has_marked_member() and not self._find_unsettled()
         context.node_status.update_value(KEY, b"%d" % config.config_version if is_settled else b"", now)
         mark = config.sleeping.get(context.me)
         if not self.obstacle:
@@ -115,11 +128,16 @@ class Sleep:
         else:
             self._powered_off_at = None
             self.obstacle = "" if mark is None else self._wake_up(mark, now)
+        if mark is None and self._owes_device_votes and self._due is not None:
+            self._return_device_votes(now)
 
     def _is_needed(self) -> bool:
         config = self._context.active_config.config
         is_idle = self._is_stopped or self._is_paused or config.quorum.forced
-        return not is_idle and any(node in config.sleeping for node in self._members)
+        return not is_idle and (self._has_marked_member() or self._owes_device_votes)
+
+    def _has_marked_member(self) -> bool:
+        return any(node in self._context.active_config.config.sleeping for node in self._members)
 
     def _find_unsettled(self) -> str:
         """Return why the active configuration is not settled on this node, or "" if it is."""
@@ -167,7 +185,30 @@ class Sleep:
         return "it is powering off"
 
     def _wake_up(self, mark: SleepMark, now: float) -> str:
-        """Propose the next step toward this node's votes, if it has caught up. Return the obstacle."""
+        """Propose the next step toward this node's votes. Return the obstacle."""
+        self._owes_device_votes = True
+        return self._propose(partial(sleep_plan.step_to_wake, node=self._context.me, wanted=mark.votes), now)
+
+    def _return_device_votes(self, now: float) -> None:
+        """Propose the next step toward the arbiter's votes, unless another member still has to change its own."""
+        draft = ConfigDraft(self._context.active_config.config.text)
+        if sleep_plan.is_device_balanced(draft):
+            self._owes_device_votes = False
+        elif not self._has_marked_member() and self._store_counts_this_node():
+            self._propose(partial(device_section.step_towards, votes=device_section.wanted_votes(draft)), now)
+
+    def _store_counts_this_node(self) -> bool:
+        """Return True once the voter set has this node's votes, and the new ring that this requires has formed.
+
+        That ring would interrupt an earlier change of the configuration, and leave it in doubt.
+        """
+        context, replica = self._context, self._context.replica
+        voter_set, _ = replica.log.voter_sets(replica.state.index)
+        has_votes = voter_set.votes.get(context.me, 0) >= context.active_config.config.votes[context.me]
+        return has_votes and not replica.needs_new_ring
+
+    def _propose(self, step: Edit, now: float) -> str:
+        """Propose a change of votes as soon as this node can. Return the obstacle."""
         context, agreement = self._context, self._reconfig.agreement
         if reason := self._find_behind():
             return reason
@@ -176,7 +217,6 @@ class Sleep:
         if agreement.pending_text or self._reconfig.trial_coordinator.trial.is_open:
             return "another change is under way"
         if now >= self._retry_at:
-            step = partial(sleep_plan.step_to_wake, node=context.me, wanted=mark.votes)
             self._retry_at = now + _FIRST_RETRY
             try:
                 self._proposal = agreement.propose(ChangeKind.CONFIG, amend.next_version(agreement.text, step))
@@ -186,6 +226,6 @@ class Sleep:
 
     def _on_refused(self, reason: str, now: float) -> None:
         if reason != self._refusal:
-            self._context.log.info(f"sleep: the vote of this node cannot return yet: {reason}")
+            self._context.log.info(f"sleep: the votes cannot be restored yet: {reason}")
         self._refusal, self._retry_at = reason, now + self._retry
         self._retry = min(2 * self._retry, _LAST_RETRY)

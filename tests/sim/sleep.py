@@ -40,6 +40,7 @@ class Sleepers:
 
     fell_asleep, woke: the records for the checker.
     refusals:          why commands have given up.
+    cleans_up:         False to leave out the daemons' cleanup after interrupted commands (DeviceVotes).
     """
 
     def __init__(
@@ -67,6 +68,7 @@ class Sleepers:
         self.fell_asleep: list[FellAsleep] = []
         self.woke: list[Woke] = []
         self.refusals: list[str] = []
+        self.cleans_up = True
         administrator.more |= {"sleep": self._sleep_any, "wake": self._wake_any}
         for host in hosts.values():
             host.listeners.append(self._on_event)
@@ -162,7 +164,7 @@ class Sleepers:
 
     def _balance_at(self, host: SimulatedHost) -> None:
         draft = ConfigDraft(_config_of(host).text) if host.node is not None else None
-        if draft is not None and not sleep_plan.is_device_balanced(draft):
+        if self.cleans_up and draft is not None and not sleep_plan.is_device_balanced(draft):
             edit = partial(device_section.step_towards, votes=device_section.wanted_votes(draft))
             self._administrator.apply(host, "device-votes", edit, lambda: self._balance_at(host))
 

@@ -59,7 +59,8 @@ def wake_node(
     while True:
         _wait_for_vote(client, node, deadline, timeout, switch_on, recorder)
         if not others_under_way(client, node):
-            with suppress(ClientError):  # the daemons do the same a few seconds later
+            # The node does the same, unless it runs 0.4.0, or `node sleep` was interrupted before it marked the node.
+            with suppress(ClientError):
                 config_edit.change_device_votes(client, device_section.wanted_votes)
         with node_guests.lock(client, node, "wake"):
             # The change of an interrupted `node sleep` outlives its lock, and may mark the node only now.

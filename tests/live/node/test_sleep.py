@@ -46,11 +46,11 @@ def is_off(cluster: Cluster, node: int) -> bool:
     return process.read_state(cluster.lab.node_dir(node)).state == "stopped"
 
 
-def add_arbiter(cluster: Cluster) -> None:
+def add_arbiter(cluster: Cluster, nodes: int = 3) -> None:
     """Replace a lab by one with an arbiter."""
     cluster.down()
     options = ["--arbiter", "--dir", cluster.lab.directory, "--set", "system.sched_rr=no", "--timeout", "60"]
-    assert clusterctl("--lab", cluster.name, "lab", "up", *options, timeout=120.0).returncode == 0
+    assert clusterctl("--lab", cluster.name, "lab", "up", str(nodes), *options, timeout=120.0).returncode == 0
     cluster.lab = layout.load_existing(cluster.name)
 
 
@@ -90,6 +90,25 @@ def test_a_node_puts_itself_to_sleep_and_its_power_button_wakes_it(lab: Lab) -> 
     cluster.start(3)
     wait_until(lambda: modes(cluster) == [("active", 1)] * 3, "n3 to be active")
     assert succeed(cluster, "node wake n3")["changed"] == []
+
+
+def logged_cleanup(cluster: Cluster) -> bool:
+    """Return True if a daemon has had to correct the arbiter's votes after an interrupted command."""
+    return "to suit the nodes" in json.dumps(succeed(cluster, "log"))
+
+
+def test_a_node_that_boots_returns_the_arbiters_vote_and_may_fail_again(lab: Lab) -> None:
+    cluster = lab(2)
+    add_arbiter(cluster, nodes=2)
+    succeed(cluster, "node sleep n2 --yes")
+    wait_until(lambda: is_off(cluster, 2), "n2 to be off")
+    cluster.start(2)
+    wait_until(lambda: cluster.status(1)["quorum"]["votes"]["total"] == 3, "all three votes")
+    wait_until(lambda: cluster.status(1)["may_fail"]["nodes"] == [1, 2], "the prediction")
+    cluster.kill(2)
+    cluster.wait_ring(1)
+    cluster.wait_writable(1)
+    assert not logged_cleanup(cluster)
 
 
 def test_waking_undoes_a_sleep_that_is_not_confirmed_yet(lab: Lab) -> None:

@@ -8,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from clusterd.config import amend
+from clusterd.config import amend, device_section
 from clusterd.node.sleep import POWER_OFF_TIME
+from tests.sim.arbiter.setup import ArbiterSetup
 from tests.sim.build import CONFIG
 from tests.sim.checkers.changes import REFUSED
 from tests.sim.config_text import device_votes_in, votes_in
@@ -106,7 +107,71 @@ def test_a_node_stays_on_until_the_arbiter_has_its_vote(story: Story) -> None:
     s.until(lambda: votes(s) == [1, 1, 0], "the change")
     s.stage.sleepers.interrupt()
     s.until(lambda: not is_up(s, 3), "node 3 to power off")
-    assert device_votes_in(s.stage.administrator.text()) == 1
+    assert device_votes(s) == 1
+
+
+def device_votes(s: StoryCluster) -> int:
+    return device_votes_in(s.stage.administrator.text())
+
+
+def asleep_without_cleanup(s: StoryCluster, *nodes: NodeId) -> None:
+    """Put nodes to sleep. From then on, only a waking node changes the arbiter's votes."""
+    asleep(s, *nodes)
+    s.stage.sleepers.cleans_up = False
+
+
+@pytest.mark.slow
+@pytest.mark.any_user
+def test_a_node_that_boots_returns_the_arbiters_vote_at_once(story: Story) -> None:
+    """So the node that ran alone survives another power failure of the one that has woken."""
+    s = cluster(story, 2, device=True, device_votes=1)
+    asleep_without_cleanup(s, 2)
+    awake(s, 2)
+    s.run(0.05)
+    assert device_votes(s) == 1
+    s.run(0.5)
+    assert survives(s, 2)
+
+
+def test_the_arbiters_vote_waits_until_the_store_counts_the_waking_node(story: Story) -> None:
+    """The store then forms a new ring, which would leave a change that is under way in doubt."""
+    s = cluster(story, 2, device=True, device_votes=1)
+    asleep_without_cleanup(s, 2)
+    s.stage.hosts[2].storage.log_delay = 0.2
+    awake(s, 2)
+    s.until(lambda: device_votes(s) == 1, "the arbiter's vote")
+    assert s.stage.hosts[2].storage.voter_set.get(2) == 1
+    s.stage.hosts[2].storage.log_delay = 0.0
+
+
+def test_the_last_of_several_waking_nodes_returns_the_arbiters_vote(story: Story) -> None:
+    """An earlier one would only make the next one take the vote away again."""
+    s = cluster(story, 4, device=True, device_votes=1)
+    asleep_without_cleanup(s, 4, 3, 2)
+    version = s.version(1)
+    awake(s, 2, 3, 4)
+    s.run(0.5)
+    assert (device_votes(s), s.version(1)) == (1, version + 4)
+
+
+def test_a_waking_node_returns_all_votes_of_an_lms_arbiter(story: Story) -> None:
+    s = cluster(story, device=True, device_votes=2, arbiter=ArbiterSetup(algorithm="lms"))
+    asleep_without_cleanup(s, 3)
+    awake(s, 3)
+    s.run(0.5)
+    assert device_votes(s) == 2
+
+
+def test_a_node_that_has_woken_leaves_later_changes_of_the_arbiters_votes_alone(story: Story) -> None:
+    """Commands such as `join` take these votes away on purpose."""
+    s = cluster(story, 2, device=True, device_votes=1)
+    asleep_without_cleanup(s, 2)
+    awake(s, 2)
+    s.run(0.5)
+    s.stage.administrator.apply(s.stage.hosts[1], "device-votes", partial(device_section.step_towards, votes=0))
+    s.run(1.0)
+    assert device_votes(s) == 0
+    s.stage.sleepers.cleans_up = True
 
 
 @pytest.mark.parametrize("more", [{}, ARBITER, {"wait_for_all": True}, {"expected_votes_tracking": True}])
