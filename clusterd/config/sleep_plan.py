@@ -7,6 +7,7 @@ the text alone. Whoever continues an interrupted sequence therefore needs no oth
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from typing import NamedTuple
 
 from clusterd.config import amend, device_section
@@ -73,6 +74,17 @@ def step_to_wake(draft: ConfigDraft, node: int, wanted: int) -> None:
 def is_device_balanced(draft: ConfigDraft) -> bool:
     """Return True if there is no arbiter, or the quorum device has the votes that suit those of the nodes."""
     return device_section.has_votes(draft, device_section.wanted_votes(draft))
+
+
+def votes_without(text: bytes, sleepers: Collection[int]) -> int:
+    """Return the total votes of a configuration, with the arbiter's, once these nodes and all marked nodes sleep."""
+    draft = ConfigDraft(text)
+    staying = [node for node in awake_nodes(draft) if node not in sleepers]
+    for section in draft.sections("nodelist", "node"):
+        node = int(amend.last_value(section, "nodeid"))
+        if node not in staying:
+            amend.set_votes(draft, node, 0)
+    return sum(node_votes(draft, node) for node in staying) + device_section.wanted_votes(draft)
 
 
 def awake_nodes(draft: ConfigDraft) -> list[int]:

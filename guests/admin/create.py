@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import NamedTuple, TypedDict
 
 from clusterd.client import AsyncClient, ClientError, UsageError
-from guests.admin import suspension
 from guests.admin.move import DEFAULT_MAX_PAUSE, Transfer, migrate
 from guests.admin.session import Session
 from guests.admin.settings import send_settings
@@ -150,7 +149,7 @@ async def destroy_guest(
     if confirm is not None:
         await confirm(guest)
     done = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
-    await suspension.note(session.cluster, guest.vmid, None)
+    await tree.forget_suspension(session.cluster, guest.vmid)
     for node in done["copies"]:
         try:
             await session.ask(node, "remove-copy", vmid=guest.vmid)

@@ -10,7 +10,7 @@ from clusterd.admin.node.node_guests import GuestOutcome
 from clusterd.admin.shared.report import Recorder, Report
 from clusterd.client import AsyncClient, Client, ClientError, NoQuorum, OutcomeUnknown
 from clusterd.paths import DATACENTER
-from guests.admin import move, power, suspension
+from guests.admin import move, power
 from guests.admin.session import Session
 from guests.cluster import homes, tree
 from guests.cluster.boot_order import rank_of
@@ -33,16 +33,6 @@ def move_away(client: Client, node: str, report: Report, *, stop: bool, dry_run:
 def bring_back(client: Client, node: str, report: Report, *, dry_run: bool) -> list[GuestOutcome]:
     """Run `recall` with the rights of `client`."""
     return _run(client, report, lambda session: recall(session, node, dry_run=dry_run))
-
-
-def suspend_protection(client: Client, report: Report) -> list[int]:
-    """Run `suspension.suspend` with the rights of `client`."""
-    return _run(client, report, suspension.suspend)
-
-
-def resume_protection(client: Client, report: Report) -> list[int]:
-    """Run `suspension.resume` with the rights of `client`."""
-    return _run(client, report, suspension.resume)
 
 
 def find_dependent(client: Client, node: str) -> list[int]:

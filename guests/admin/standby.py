@@ -8,7 +8,6 @@ from typing import TypedDict, cast
 from clusterd.client import ClientError, Conflict, UsageError
 from clusterd.paths import REPLICATION_JOBS
 from clusterd.text import format_age
-from guests.admin import suspension
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
@@ -63,14 +62,19 @@ async def protect(session: Session, guest: Guest, patience: int, *, dry_run: boo
     """
     done = await session.ask_owner(guest, "protect", patience=patience, dry_run=dry_run)
     if not dry_run:
-        await suspension.note(session.cluster, guest.vmid, None)
+        await tree.forget_suspension(session.cluster, guest.vmid)
     session.report(f"guest {guest.vmid} {'can be' if dry_run else 'is'} protected")
     return cast(Protected, {"id": guest.vmid, **done, "dry_run": dry_run})
 
 
 async def unprotect(session: Session, vmid: int) -> Unprotected:
-    done = await session.ask_owner(await session.read_guest(vmid), "unprotect")
-    await suspension.note(session.cluster, vmid, None)
+    """Stop other nodes from restarting a guest. Its node must be online, unless version 0.4.0 has suspended it."""
+    guest = await session.read_guest(vmid)
+    was_suspended = await tree.forget_suspension(session.cluster, vmid)
+    if was_suspended and await tree.read_protection(session.cluster, vmid) is None:
+        session.report(f"guest {vmid} stays unprotected")
+        return {"id": vmid, "changed": False}
+    done = await session.ask_owner(guest, "unprotect")
     outcome = "is no longer protected" if done["changed"] else "was not protected; nothing was changed"
     session.report(f"guest {vmid} {outcome}")
     return cast(Unprotected, {"id": vmid, **done})

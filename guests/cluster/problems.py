@@ -7,12 +7,11 @@ from typing import TYPE_CHECKING
 from clusterd.control.hints import after_quorum
 from clusterd.host.extensions import ProblemSource
 from clusterd.paths import MAINTENANCE_WINDOW, UNPROTECTED_GUESTS
-from clusterd.text import format_moment, is_asleep, label_list
+from clusterd.text import format_moment, is_asleep, label_list, suggest_waking
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
 from guests.config.maintenance import parse_window
 from guests.config.unprotected import parse_unprotected
-from guests.core.majority import LEAST_VOTES, configured_votes
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -49,12 +48,9 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
         text = f"maintenance until {end}: protected guests are neither fenced nor restarted"
         fix = after_quorum("clusterctl maintenance off", status)
         found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=window.since), None))
-    waiting = sorted(parse_unprotected(files.get(UNPROTECTED_GUESTS, "")).keys() & owners.keys())
-    if waiting and configured_votes(status) >= LEAST_VOTES:
-        text = f"the protection of {label_list('guest', waiting)} is still suspended, although enough votes are back"
-        sleepers = (node["name"] for node in status["nodes"] if is_asleep(node))  # one of them may have the copy
-        fix = after_quorum(f"clusterctl node wake {next(sleepers, status['node']['name'])}", status)
-        found.append(_to_problem(Trouble("warning", text, fix, code="guest_unprotected"), None))
+    for vmid, patience in sorted(parse_unprotected(files.get(UNPROTECTED_GUESTS, "")).items()):
+        if vmid in owners:
+            found.append(_suspended_problem(status, vmid, patience, reports.get(owners[vmid])))
     for node in status["nodes"] if reports else ():
         name = node["name"]
         own = sorted(vmid for vmid, owner in owners.items() if owner == name)
@@ -73,6 +69,18 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
             fix = after_quorum(one.fix, status) if one.fix and one.code in _FIXED_BY_CHANGES else one.fix
             found.append(_to_problem(one._replace(fix=fix), node["id"]))
     return found
+
+
+def _suspended_problem(status: Status, vmid: int, patience: int, report: Report | None) -> Problem:
+    """Return the problem of a guest that version 0.4.0 has left unprotected. report: that of the guest's node."""
+    text = f"guest {vmid} is not protected: `node sleep` of version 0.4.0 has suspended its protection"
+    protect = f"Run `clusterctl guest protect {vmid} --patience {patience}`"
+    if report is None or vmid not in report.guests:  # `protect` leaves a stopped guest off
+        protect += f", and `clusterctl guest start {vmid}` if it should run"
+    if waking := suggest_waking(status["nodes"]):  # for their votes, or for a replica of its disks
+        protect = f"{waking[0].upper()}{waking[1:]}. {protect}"
+    fix = f"{protect}. To leave it unprotected instead, run only `clusterctl guest unprotect {vmid}`"
+    return _to_problem(Trouble("warning", text, after_quorum(fix, status), code="guest_unprotected", guest=vmid), None)
 
 
 def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:

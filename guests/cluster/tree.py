@@ -20,6 +20,7 @@ from clusterd.paths import (
     PROTECTED_GUESTS,
     REPLICATION_JOBS,
     STORAGES,
+    UNPROTECTED_GUESTS,
     away_path,
     backup_plan_path,
     closing_paths,
@@ -34,6 +35,7 @@ from guests.config import jobs
 from guests.config.guest_file import guest_path, parse_owners, read_keys
 from guests.config.placement import Rules, parse_rule
 from guests.config.protection import Protection, parse_protection, protection_path
+from guests.config.unprotected import format_unprotected, parse_unprotected
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
@@ -230,6 +232,21 @@ async def release(cluster: AsyncClient, vmid: int) -> None:
     if (file := await read_file(cluster, path)).revision:
         change.write(path, file._replace(text=file.text or "\n"), "")
         await change.commit(cluster)
+
+
+async def forget_suspension(cluster: AsyncClient, vmid: int) -> bool:
+    """Remove a guest from the list that version 0.4.0 left (config/unprotected.py). Return True if it was listed."""
+    while True:
+        file = await read_file(cluster, UNPROTECTED_GUESTS)
+        listed = parse_unprotected(file.text)
+        if listed.pop(vmid, None) is None:
+            return False
+        change = Change()
+        change.write(UNPROTECTED_GUESTS, file, format_unprotected(listed))
+        with suppress(Conflict):
+            await change.commit(cluster)
+            return True
+        await catch_up(cluster)
 
 
 async def read_closed(cluster: AsyncClient) -> set[str]:

@@ -1,6 +1,6 @@
-"""Reads and writes `ha/unprotected`, the list of guests whose protection is suspended while nodes sleep.
+"""Parses `ha/unprotected`, where `node sleep` of version 0.4.0 listed the guests whose protection it had suspended.
 
-Protection needs three votes. With fewer, a protected guest could neither start nor move, but would still be killed.
+Nothing adds to this file any more. `status` names its guests until each is protected, unprotected or destroyed.
 """
 
 from __future__ import annotations

@@ -12,12 +12,15 @@ from __future__ import annotations
 import asyncio
 
 from clusterd.client import ClientError, Conflict, OutcomeUnknown
+from clusterd.config import sleep_plan
+from clusterd.paths import sleep_path
+from clusterd.text import join_names
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
 from guests.config.machine import parse_machine
 from guests.config.protection import MAX_PATIENCE, Protection, protection_path
 from guests.core.duties import interim_patience
-from guests.core.majority import find_quorum_obstacles
+from guests.core.majority import LEAST_VOTES, find_quorum_obstacles
 from guests.core.timing import MARGIN
 from guests.fencing import watchdog
 from guests.fencing.guard import boot_time
@@ -37,12 +40,38 @@ async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run:
         raise Conflict(f"the patience must be 1 to {MAX_PATIENCE} s")
     async with host.occupy(vmid, "it is being protected", caller) as activity:
         guest = await host.require_own(vmid)
+        awake = await _check_sleepers(host, vmid)
         nodes, copied = await _check_conditions(host, activity, guest)
         known = (await tree.read_protections(host.cluster)).get(vmid)
         if not dry_run and not _is_marked(host, vmid, known, patience):
-            await _mark(host, guest, patience)
+            try:
+                await _mark(host, guest, patience, awake)
+            except Conflict:
+                await _check_sleepers(host, vmid)  # gives the reason if a node has just begun to sleep
+                raise
             await host.announce(activity, f"is protected, with a patience of {patience} s")
         return {"patience_s": patience, "restart_after_s": patience + MARGIN, "nodes": nodes, "asks": copied}
+
+
+async def _check_sleepers(host: Host, vmid: int) -> list[str]:
+    """Raise Conflict if too few votes remain without the nodes that sleep or are about to. Return the other nodes.
+
+    `node sleep` writes a file, and only then looks for protected guests. A guest is protected only on the condition
+    that the returned nodes still have no such file. So one of the two commands always notices the other.
+    """
+    await tree.catch_up(host.cluster)
+    nodes = (await host.cluster.nodes())["nodes"]
+    files = await tree.read_files(host.cluster, [sleep_path(node["name"]) for node in nodes])
+    sleepers = {node["id"]: node["name"] for node in nodes if files[sleep_path(node["name"])].revision}
+    if sleepers:
+        votes = sleep_plan.votes_without((await host.cluster.config_text())["text"].encode(), sleepers)
+        if votes < LEAST_VOTES:
+            names = list(sleepers.values())
+            while_asleep = f"while {join_names(names)} {'sleeps' if len(names) == 1 else 'sleep'}"
+            text = f"{while_asleep}, the cluster has {votes} of the {LEAST_VOTES} votes that it needs"
+            commands = join_names([f"`clusterctl node wake {name}`" for name in names])
+            raise Conflict(f"guest {vmid} cannot be protected: {text}", f"first run {commands}")
+    return [node["name"] for node in nodes if node["id"] not in sleepers]
 
 
 async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tuple[list[str], bool]:
@@ -110,13 +139,15 @@ def _is_marked(host: Host, vmid: int, known: Protection | None, patience: int) -
     return instance is None or (bool(known.node) and instance.patience == patience)
 
 
-async def _mark(host: Host, guest: Guest, patience: int) -> None:
+async def _mark(host: Host, guest: Guest, patience: int, awake: list[str]) -> None:
+    """Write a guest's mark, and tell the fencer. awake: the nodes that must not have begun to sleep."""
     instance, path = host.running(guest.vmid), protection_path(guest.vmid)
     before = instance.patience if instance else 0
     if instance is not None:
         await start_guard(host)
     node = (await tree.require_node(host.cluster))["id"] if instance else 0
     change = tree.touch(guest)  # makes pending takeovers with the old patience fail
+    change.conditions |= {sleep_path(name): 0 for name in awake}
     change.write(path, await tree.read_file(host.cluster, path), Protection(patience, node).text)
     if instance is None:
         await change.commit(host.cluster)

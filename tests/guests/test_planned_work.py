@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import signal
 import time
 from contextlib import redirect_stdout
@@ -77,25 +78,42 @@ def test_maintenance_suspends_fencing_until_the_guard_has_confirmed_its_end(site
     wait_until(lambda: site.qemus(vmid) in ([2], [3]), "a restart elsewhere")
 
 
-def test_a_protected_guest_stays_usable_down_to_one_node_and_is_protected_again(site: Site) -> None:
-    def node(*words: str) -> None:
-        assert site.cluster.ctl(3, "node", *words)[0] == 0, words
+def follow(site: Site, advice: str, command: str) -> None:
+    """Run the command of this name exactly as a hint or a fix gives it."""
+    (line,) = re.findall(rf"`clusterctl ({command} [^`]*)`", advice)
+    assert site.cluster.ctl(3, *line.split())[0] == 0, line
 
-    def wake(number: int) -> None:
-        site.boot(number)
-        wait_until(lambda: site.cluster.status(3)["nodes"][number - 1]["votes"], "its vote")
 
+def test_no_node_sleeps_below_three_votes_until_the_guests_are_unprotected(site: Site) -> None:
     vmid = start_protected(site)
-    node("sleep", "n1", "--yes")
-    node("sleep", "n2", "--yes")
-    site.check_runs_only_on(vmid, 3)
-    assert site.cluster.ctl(3, "status")[1]["problems"] == []
-    site.run("stop", vmid)
-    site.run("start", vmid)
-    wake(2)
-    wake(1)
-    site.wait_problem(f"the protection of guest {vmid} is still suspended")
-    node("wake", "n1")
+    for option in ("--dry-run", "--yes"):
+        status, answer, _ = site.cluster.ctl(3, "node", "sleep", "n1", option)
+        assert status == 6
     assert site.qemus(vmid) == [1] and site.run("status", vmid)["patience_s"] == PATIENCE
-    node("wake", "n2")
+    follow(site, answer["error"]["hint"], "guest unprotect")
+    assert site.cluster.ctl(3, "node", "sleep", "n1", "--yes")[0] == 0
+    assert site.cluster.ctl(3, "status")[1]["problems"] == []
+    status, answer, _ = site.cluster.ctl(3, "guest", "protect", str(vmid))
+    assert status == 6
+    site.boot(1)
+    follow(site, answer["error"]["hint"], "node wake")
+    site.run("protect", vmid)
+    site.check_runs_only_on(vmid, 1)
+
+
+@pytest.mark.full
+def test_the_fixes_for_guests_that_version_0_4_has_left_suspended_work(site: Site) -> None:
+    """One guest is off, as after a power failure. The other one is not wanted back, and its node is offline."""
+    wanted = site.add_guest(shared=True, direct=True)
+    unwanted = site.add_guest(node=2)
+    site.put("ha/unprotected", f"{wanted}: 7\n{unwanted}: 10\n")
+    fix = site.wait_problem(f"guest {wanted} is not protected")["fix"]
+    follow(site, fix, "guest protect")
+    follow(site, fix, "guest start")
+    assert site.qemus(wanted) == [1] and site.run("status", wanted)["patience_s"] == 7
+    site.kill_node(2)
+    site.cluster.wait_ring(1, 3)
+    site.cluster.wait_writable(3)
+    follow(site, site.wait_problem(f"guest {unwanted} is not protected")["fix"], "guest unprotect")
+    assert "guest_unprotected" not in [one["code"] for one in site.cluster.ctl(3, "status")[1]["problems"]]
     assert site.cluster.ctl(3, "fs", "cat", "ha/unprotected")[0] == 7

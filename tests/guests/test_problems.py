@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from guests.cluster.problems import find_problems, list_files
-from guests.cluster.reports import Report, Trouble
+from guests.cluster.reports import GuestState, Report, Trouble
 from tests.clusterd.fake import FakeBackend
 
 GUEST = "nodes/n3/qemu-server/100.conf"
@@ -70,10 +70,24 @@ def test_the_advice_names_what_a_node_with_the_disks_lacks():
     assert found["fix"] == "Bring n3 back, or repair n1 for guest 100: swtpm is not installed"
 
 
-@pytest.mark.parametrize(("votes", "codes"), [(1, ["guest_unprotected"]), (0, [])])
-def test_suspended_protection_is_reported_once_there_are_enough_votes(votes: int, codes: list[str]):
-    status = status_without_n3(True)
-    status["nodes"][2]["votes"] = votes
-    assert [
-        one["code"] for one in find_problems(status, [], {".vmlist": VMLIST, "ha/unprotected": "100: 10\n"})
-    ] == codes
+PROTECT = "Run `clusterctl guest protect 100 --patience 7`"
+START = ", and `clusterctl guest start 100` if it should run"
+UNPROTECT = "To leave it unprotected instead, run only `clusterctl guest unprotect 100`"
+
+
+@pytest.mark.parametrize(
+    ("is_asleep", "guests", "fix"),
+    [
+        (False, {100: GuestState("running")}, f"{PROTECT}. {UNPROTECT}"),
+        (False, {}, f"{PROTECT}{START}. {UNPROTECT}"),
+        (True, {}, f"First run `clusterctl node wake n3`. {PROTECT}{START}. {UNPROTECT}"),
+    ],
+)
+def test_a_guest_that_version_0_4_has_left_suspended_is_named(is_asleep: bool, guests: Any, fix: str):
+    """Guest 101 no longer exists."""
+    status = status_without_n3()
+    if is_asleep:
+        status["nodes"][2] |= {"votes": 0, "mode": "sleeping"}
+    files = {".vmlist": VMLIST.replace("n3", "n1"), "ha/unprotected": "100: 7\n101: 10\n"}
+    (found,) = find_problems(status, [value(status, "n1", Report(1, 1, guests, {}, []).encode())], files)
+    assert (found["code"], found["guest"], found["fix"]) == ("guest_unprotected", 100, fix)

@@ -202,8 +202,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "asleep-with-a-guest",
         "clusterd/admin/node/sleep.py",
-        '_require_empty(name, guests, f"then try again, or undo',
-        '_require_empty(name, [], f"then try again, or undo',
+        "_require_empty(name, guests, then)",
+        "_require_empty(name, [], then)",
         "Z1",
         "A host powers off under a running guest.",
         harness="test:clusterd/cli/node/test_sleep.py::test_a_guest_that_stays_on_is_named_with_its_own_way_out",
@@ -214,7 +214,7 @@ MUTANTS: list[Mutant] = [
         "    _ask(confirm, name, risks)\n",
         "",
         "Z1",
-        "Nobody is asked before guests lose their protection.",
+        "Nobody is asked before a protected guest loses its only spare node.",
         harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_a_guest_loses_its_only_spare_node",
     ),
     Mutant(
@@ -227,13 +227,33 @@ MUTANTS: list[Mutant] = [
         harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_one_copy_is_left",
     ),
     Mutant(
-        "two-votes-are-no-risk",
+        "asleep-below-three-votes",
         "clusterd/admin/node/sleep.py",
-        "return votes < _PROTECTING_VOTES and",
-        "return False and",
+        "if not protected or votes >= _PROTECTING_VOTES:",
+        "if True:",
         "Z1",
-        "Nobody is asked before too few votes are left to restart guests.",
-        harness="test:clusterd/cli/node/test_sleep.py::test_it_asks_before_too_few_votes_are_left_to_restart_guests",
+        "Protected guests are left with too few votes to start.",
+        harness="test:clusterd/cli/node/test_sleep.py::test_it_refuses_to_leave_protected_guests_too_few_votes",
+    ),
+    Mutant(
+        "sleep-misses-a-new-protection",
+        "clusterd/admin/node/sleep.py",
+        "            _require_enough_votes(client, node, then)\n",
+        "",
+        "Z1",
+        "A guest that is protected just after the first checks is left with too few votes.",
+        harness="test:clusterd/cli/node/test_sleep.py::"
+        "test_a_node_keeps_its_vote_if_a_guest_is_protected_after_the_first_check",
+    ),
+    Mutant(
+        "protection-misses-a-new-sleep",
+        "guests/service/protecting.py",
+        "    change.conditions |= {sleep_path(name): 0 for name in awake}\n",
+        "",
+        "Z1",
+        "A guest is protected after the last check of `node sleep`.",
+        harness="test:guests/service/test_protecting.py::"
+        "test_no_guest_is_protected_if_a_node_begins_to_sleep_after_the_checks",
     ),
     Mutant(
         "asked-only-before-its-turn",

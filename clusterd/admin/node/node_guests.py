@@ -6,9 +6,9 @@ import json
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from clusterd.admin.shared.report import Report
-from clusterd.client import Client, ClientError, Failed
+from clusterd.client import Client, ClientError, Failed, NotFound
 from clusterd.host import extensions
-from clusterd.paths import STORAGES, UNPROTECTED_GUESTS, moving_lease
+from clusterd.paths import PROTECTED_GUESTS, STORAGES, moving_lease
 from clusterd.text import label_list
 
 if TYPE_CHECKING:
@@ -58,17 +58,17 @@ def bring_back(client: Client, node: str, report: Report, *, dry_run: bool) -> l
     return [one for manager in managers for one in manager.bring_back(client, node, report, dry_run=dry_run)]
 
 
-def suspend_protection(client: Client, report: Report) -> None:
-    """Unprotect all guests, and note them for `resume_protection`. Raises ClientError if a node does not do so."""
-    for manager in extensions.load_all("guests").values():
-        manager.suspend_protection(client, report)
+def find_protected(client: Client) -> dict[int, str]:
+    """Return guest ID -> the name of its node for all protected guests, with all acknowledged changes.
 
-
-def resume_protection(client: Client, report: Report) -> None:
-    """Protect the noted guests again if there are enough votes. A guest for which that fails gets a warning."""
-    if client.files([UNPROTECTED_GUESTS], linearizable=True)["files"]:
-        for manager in extensions.load_all("guests").values():
-            manager.resume_protection(client, report)
+    This also works on a node without the package that manages guests. Raises NoQuorum.
+    """
+    client.files([STORAGES], linearizable=True)
+    try:
+        marks = {entry["path"] for entry in client.ls(PROTECTED_GUESTS)["entries"] if entry["size"]}
+    except NotFound:
+        return {}
+    return {vmid: node for vmid, node in _read_owners(client).items() if f"{PROTECTED_GUESTS}/{vmid}" in marks}
 
 
 def find_dependent(client: Client, node: str) -> list[int]:
@@ -115,5 +115,9 @@ def _list_guests(client: Client, node: str) -> set[int]:
 
 
 def _list_known_guests(client: Client, node: str) -> set[int]:
+    return {vmid for vmid, owner in _read_owners(client).items() if owner == node}
+
+
+def _read_owners(client: Client) -> dict[int, str]:
     listed = json.loads(client.special(".vmlist")["text"]).get("ids", {})
-    return {int(vmid) for vmid, guest in listed.items() if guest["node"] == node}
+    return {int(vmid): guest["node"] for vmid, guest in listed.items()}

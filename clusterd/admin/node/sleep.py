@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -22,17 +21,16 @@ from clusterd.admin.node.sleep_state import (
 )
 from clusterd.admin.shared.node_lookup import find_node
 from clusterd.admin.shared.report import Recorder, Report
-from clusterd.client import Client, ClientError, Conflict, NoDaemon, NoQuorum, NotFound, OutcomeUnknown
-from clusterd.config import amend, device_section, sleep_plan
+from clusterd.client import Client, ClientError, Conflict, NoDaemon, NoQuorum, OutcomeUnknown
+from clusterd.config import sleep_plan
 from clusterd.config.amend import Edit
-from clusterd.config.change_plan import ConfigChange, node_votes, plan_change
-from clusterd.config.draft import ConfigDraft
+from clusterd.config.change_plan import ConfigChange, plan_change
 from clusterd.host import power, wake_on_lan
 from clusterd.host.waiting import wait_until
 from clusterd.host.wake_on_lan import WakeFacts
 from clusterd.jobs import config_edit
-from clusterd.paths import PROTECTED_GUESTS, node_folder, sleep_path
-from clusterd.text import is_asleep, is_missing, join_names, label_list
+from clusterd.paths import node_folder, sleep_path
+from clusterd.text import is_asleep, is_missing, join_first, join_names, label_list, plural, suggest_waking
 from transport.errors import BadArgument
 
 if TYPE_CHECKING:
@@ -48,9 +46,10 @@ def sleep_node(
 ) -> SleepResult:
     """Move or stop a node's guests, take its votes away, and wait until it has left the cluster to power off.
 
-    confirm: called with a question if one copy would be left, or guests would lose their protection. It must raise a
-             ClientError unless the answer is yes.
-    Raises Conflict if the node cannot sleep, NoQuorum, ConfigRefused, and OutcomeUnknown if it stays online.
+    confirm: called with a question if one copy would be left, or a protected guest would have no spare node. It must
+             raise a ClientError unless the answer is yes.
+    Raises Conflict if the node cannot sleep, as when protected guests need its vote. Also raises NoQuorum,
+    ConfigRefused, and OutcomeUnknown if the node stays online.
     """
     client.connect().check_change({})
     node, recorder = find_node(client, wanted), Recorder(report)
@@ -58,7 +57,9 @@ def sleep_node(
     _wait_for_trial(client)
     if is_asleep(find_node(client, name)):
         return describe_result(node, recorder, dry_run, [], "")
-    facts, risks = _check(client, node), _find_risks(client, node)
+    facts = _check(client, node)
+    _require_enough_votes(client, node, "then try again")
+    risks = _find_risks(client, node)
     recorder.warn(_describe_cards(client, name, facts))
     if dry_run:
         for risk in risks:
@@ -72,14 +73,16 @@ def sleep_node(
         if is_asleep(find_node(client, name)):
             return describe_result(node, recorder, dry_run, [], "")
         facts = _check(client, node)  # another node may have gone to sleep meanwhile
+        _require_enough_votes(client, node, "then try again")
         _ask(confirm, name, [risk for risk in _find_risks(client, node) if risk not in risks])
         with node_guests.lock(client, node, "sleep"):
             client.mkdir(node_folder(name), parents=True)
             client.put(sleep_path(name), facts.boot.encode())
             guests = node_guests.move_away(client, name, recorder, stop=True, dry_run=False)
-            _require_empty(name, guests, f"then try again, or undo this with `clusterctl node wake {name}`")
-            if _ends_protection(client, node):
-                node_guests.suspend_protection(client, recorder)
+            then = f"then try again, or undo this with `clusterctl node wake {name}`"
+            _require_empty(name, guests, then)
+            # Since the file above was written, `guest protect` no longer counts this node. So this check is final.
+            _require_enough_votes(client, node, then)
             _give_up_votes(client, node, facts)
         recorder(f"{name} has given up its vote")
         _wait_until_off(client, node)
@@ -130,23 +133,25 @@ def _find_risks(client: Client, node: Node) -> list[str]:
     left = [one for one in client.nodes()["nodes"] if one["online"] and one["id"] not in (node["id"], *config.sleeping)]
     if len(left) == 1:
         risks.append(f"Only {left[0]['name']} will have a current copy of the files: its disk must not fail.")
-    if _ends_protection(client, node):
-        text = f"no other node will restart them until `node wake` brings back {_PROTECTING_VOTES} votes"
-        return [*risks, f"Guests will lose their protection: {text}."]
     if dependent := node_guests.find_dependent(client, node["name"]):
         risks.append(f"The protection of {label_list('guest', dependent)} will end: no second node can take over.")
     return risks
 
 
-def _ends_protection(client: Client, node: Node) -> bool:
-    """Return True if there are protected guests, and too few votes for them without this node."""
-    config = read_config(client)
-    after = ConfigDraft(config.text)
-    amend.set_votes(after, node["id"], 0)
-    votes = sum(node_votes(after, one) for one in config.votes) + device_section.wanted_votes(after)
-    with suppress(NotFound):
-        return votes < _PROTECTING_VOTES and bool(client.ls(PROTECTED_GUESTS)["entries"])
-    return False
+def _require_enough_votes(client: Client, node: Node, then: str) -> None:
+    """Raise Conflict if protected guests would have too few votes without this node. then: the end of the hint."""
+    protected = node_guests.find_protected(client)
+    votes = sleep_plan.votes_without(read_config(client).text, [node["id"]])
+    if not protected or votes >= _PROTECTING_VOTES:
+        return
+    guests = sorted(protected)
+    text = (
+        f"{node['name']} cannot sleep: only {plural(votes, 'vote')} would remain, and the protection (HA) of "
+        f"{label_list('guest', guests)} needs {_PROTECTING_VOTES}"
+    )
+    commands = join_first([f"`clusterctl guest unprotect {vmid}`" for vmid in guests])
+    waking = suggest_waking(one for one in client.nodes()["nodes"] if one["name"] in protected.values())
+    raise Conflict(text, "; ".join(filter(None, [waking, f"to do without HA, run {commands}", then])))
 
 
 def _ask(confirm: Callable[[str], None], name: str, risks: list[str]) -> None:

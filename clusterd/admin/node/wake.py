@@ -69,7 +69,6 @@ def wake_node(
                 raise OutcomeUnknown(text, "try again")
             if node["id"] not in read_config(client).sleeping:
                 guests = _bring_back(client, name, recorder)
-                node_guests.resume_protection(client, recorder)
                 return describe_result(
                     node, recorder, False, guests, "" if was_awake and not guests else f"{name} is awake"
                 )

@@ -17,8 +17,8 @@ def sleep(ui: Terminal, node: str | None, yes: bool, dry_run: bool) -> None:
     """Give up a node's vote, and power it off.
 
     Moves or stops its guests, and takes its vote away first. So three nodes can go down to one, which keeps writing.
-    The last node with a vote cannot sleep. Asks first if one copy of the files would be left, or if guests would lose
-    their protection until `node wake`.
+    The last node with a vote cannot sleep, and three votes must remain while guests are protected. Asks first if one
+    copy of the files would be left, or if no second node could run a protected guest.
     """
     from clusterd.admin.node.sleep import sleep_node
 

@@ -67,6 +67,16 @@ def test_the_vote_of_a_node_that_is_falling_asleep_does_not_count_for_the_last_o
         to_sleep(1)(draft)
 
 
+def test_the_remaining_votes_include_the_arbiters_but_none_of_a_marked_node() -> None:
+    draft = drafted(3, votes="0")
+    assert sleep_plan.votes_without(draft.text, [3]) == 3
+    assert sleep_plan.votes_without(draft.text, [2, 3]) == 1
+    device_section.remove_device(draft)
+    amend.set_votes(draft, 3, 3)
+    to_sleep(3)(draft)  # it still has two votes
+    assert sleep_plan.votes_without(draft.text, []) == 2
+
+
 def test_a_sleeping_node_that_leaves_its_cluster_is_awake() -> None:
     draft = ConfigDraft(three().encode())
     run(draft, to_sleep(1))

@@ -12,6 +12,7 @@ from typing import Any
 
 from clusterd.client import Conflict, NoQuorum, NotFound
 from guests.cluster.tree import File
+from tests.clusterd.config.samples import three
 
 
 class Hooks(dict[str, Callable[[], object]]):
@@ -22,10 +23,11 @@ class Hooks(dict[str, Callable[[], object]]):
 
 
 class FakeCluster:
-    """The state that all daemons share. tree: the files of the majority."""
+    """The state that all daemons share. tree: the files of the majority. config: corosync.conf."""
 
     def __init__(self) -> None:
         self.tree: dict[str, File] = {}
+        self.config = three()
         self.revision = self.ring = 0
         self.values: dict[tuple[str, str], dict[str, Any]] = {}
         self.daemons = [FakeDaemon(self, number) for number in (1, 2, 3)]
@@ -125,6 +127,9 @@ class FakeDaemon:
 
     async def status(self) -> Any:
         return self.read_status()
+
+    async def config_text(self) -> Any:
+        return {"text": self._cluster.config}
 
     async def nodes(self) -> Any:
         return {"nodes": self._list_nodes()}

@@ -12,11 +12,13 @@ import pytest
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuorum, OutcomeUnknown
 from clusterd.host.systemd import Notifier
+from clusterd.paths import sleep_path
 from guests.config.protection import MAX_PATIENCE, Protection
 from guests.core.timing import MARGIN
 from guests.qemu.paths import HostPaths
 from guests.service import guarding, power
 from guests.service.protecting import protect, unprotect
+from tests.clusterd.config.test_device_section import drafted
 from tests.guests.service.fake_qemu import FakeQemu
 from tests.guests.service.rack import LOCAL, SHARED, Rack, raising
 
@@ -162,6 +164,34 @@ def test_unprotecting_a_guest_without_a_mark_changes_nothing(rack: Rack) -> None
 
 
 # conditions
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_no_guest_is_protected_while_a_node_is_about_to_give_up_the_third_vote(rack: Rack, dry_run: bool) -> None:
+    start_guest(rack, 0)
+    rack.n1.daemon.lag()
+    rack.put(sleep_path("n3"), "boot")
+    with pytest.raises(Conflict, match="while n3 sleeps") as refusal:
+        protect_guest(rack, dry_run=dry_run)
+    assert "clusterctl node wake n3" in refusal.value.hint
+    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_no_guest_is_protected_if_a_node_begins_to_sleep_after_the_checks(rack: Rack, is_running: bool) -> None:
+    start_guest(rack, 0) if is_running else rack.add_guest()
+    rack.n1.daemon.hooks["commit"] = lambda: rack.put(sleep_path("n3"), "boot")
+    with pytest.raises(Conflict, match="while n3 sleeps"):
+        protect_guest(rack)
+    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+
+
+def test_a_guest_is_protected_while_a_node_sleeps_if_the_arbiter_has_the_third_vote(rack: Rack) -> None:
+    start_guest(rack, 0)
+    rack.cluster.config = drafted(3, votes="0").text.decode()
+    rack.put(sleep_path("n3"), "boot")
+    protect_guest(rack)
+    assert rack.mark() == Protection(10, 1)
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from clusterd.admin.shared.node_lookup import find_node
 from clusterd.host import wake_on_lan
 from clusterd.jobs import config_edit
 from clusterd.lab import layout, process
-from clusterd.paths import PROTECTED_GUESTS, node_config_path, node_folder
+from clusterd.paths import PROTECTED_GUESTS, guests_folder, node_config_path, node_folder
 from tests.harness import networks
 from tests.harness.cluster import Cluster, Writer, check_written, clusterctl
 from tests.harness.examples import command_lines, example
@@ -122,17 +122,25 @@ def test_waking_undoes_a_sleep_that_is_not_confirmed_yet(lab: Lab) -> None:
     assert modes(cluster) == [("active", 1)] * 3 and not is_off(cluster, 3)
 
 
-def test_a_step_that_leaves_one_copy_or_ends_the_protection_asks_first(lab: Lab) -> None:
+def test_a_step_that_leaves_one_copy_asks_first(lab: Lab) -> None:
     cluster = lab(3)
-    with cluster.client(1) as client:
-        client.mkdir(PROTECTED_GUESTS, parents=True)
-        client.put(f"{PROTECTED_GUESTS}/100", b"")
-    status, answer = run(cluster, "node sleep n3")
-    assert status == 2 and answer["error"]["message"].startswith("Guests will lose their protection")
-    assert modes(cluster) == [("active", 1)] * 3
-    succeed(cluster, "node sleep n3 --yes")
+    succeed(cluster, "node sleep n3")
     status, answer = run(cluster, "node sleep n2")
     assert status == 2 and answer["error"]["message"].startswith("Only n1 will have a current copy")
+
+
+def test_the_arbiter_counts_toward_the_three_votes_of_protected_guests(lab: Lab) -> None:
+    cluster = lab(3)
+    add_arbiter(cluster)
+    with cluster.client(1) as client:
+        client.mkdir(guests_folder("n1"), parents=True)
+        client.put(f"{guests_folder('n1')}/100.conf", b"cores: 1\n")
+        client.mkdir(PROTECTED_GUESTS, parents=True)
+        client.put(f"{PROTECTED_GUESTS}/100", b"patience: 10\nnode: 0\n")
+    succeed(cluster, "node sleep n3")
+    status, answer = run(cluster, "node sleep n2 --yes")
+    assert status == 6 and "guest unprotect 100" in answer["error"]["hint"]
+    assert modes(cluster) == [("active", 1), ("active", 1), ("sleeping", 0)]
 
 
 def test_of_two_commands_at_once_the_second_one_asks(lab: Lab) -> None:

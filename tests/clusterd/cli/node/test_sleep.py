@@ -89,11 +89,55 @@ def test_it_asks_before_one_copy_is_left(client: Client, capsys: Captured, monke
     assert "Only n1 will have a current copy" in capsys.readouterr().err
 
 
-def test_it_asks_before_too_few_votes_are_left_to_restart_guests(client: Client, capsys: Captured) -> None:
+@pytest.fixture
+def guests(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let guest 100 exist on n1, and guest 101 on n3."""
+    monkeypatch.setattr(node_guests, "_read_owners", lambda _: {100: "n1", 101: "n3"})
+
+
+def protect(client: Client, vmid: int) -> None:
     client.mkdir(PROTECTED_GUESTS, parents=True)
-    client.put(f"{PROTECTED_GUESTS}/100", b"")
-    assert run(client, "sleep", "n2") == 2
-    assert "Guests will lose their protection" in capsys.readouterr().err
+    client.put(f"{PROTECTED_GUESTS}/{vmid}", b"patience: 10\nnode: 0\n")
+
+
+@pytest.mark.usefixtures("guests")
+@pytest.mark.parametrize("option", ["--yes", "--dry-run"])
+def test_it_refuses_to_leave_protected_guests_too_few_votes(client: Client, capsys: Captured, option: str) -> None:
+    protect(client, 100)
+    protect(client, 101)
+    assert run(client, "sleep", "n2", option) == 6
+    printed = " ".join(capsys.readouterr().err.split())
+    assert "guest unprotect 100" in printed and "guest unprotect 101" in printed
+    assert not client.files([sleep_path("n2")])["files"]
+
+
+@pytest.mark.usefixtures("guests")
+def test_the_refusal_names_a_sleeping_node_that_must_unprotect_its_guest(
+    client: Client, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    protect(client, 101)
+    change_nodes(monkeypatch, {"n3": {"online": False, "votes": 0, "mode": "sleeping"}})
+    assert run(client, "sleep", "n2", "--yes") == 6
+    assert "node wake n3" in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("guests")
+def test_a_mark_that_unprotect_cannot_remove_prevents_no_sleep(client: Client) -> None:
+    """It has no guest, or is empty. Either way it protects nothing."""
+    protect(client, 102)
+    client.put(f"{PROTECTED_GUESTS}/101", b"")
+    assert run(client, "sleep", "n2", "--dry-run") == 0
+
+
+@pytest.mark.usefixtures("guests")
+def test_a_node_keeps_its_vote_if_a_guest_is_protected_after_the_first_check(
+    client: Client, capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    given_up = []
+    monkeypatch.setattr(node_guests, "move_away", lambda *_, **__: protect(client, 100) or [])
+    monkeypatch.setattr(sleep, "_give_up_votes", lambda *_: given_up.append(True))
+    assert (run(client, "sleep", "n2", "--yes"), given_up) == (6, [])
+    assert "node wake n2" in capsys.readouterr().err
 
 
 def test_it_waits_for_another_node_to_fall_asleep_and_asks_then(
