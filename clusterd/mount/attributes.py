@@ -46,8 +46,17 @@ def _get_attributes(core: Core, request: Request, body: requests.GetAttributes) 
         reply_special(core, request, special)
     elif isinstance(node := core.current_node(request.node, request.pid), int):
         core.reply_error(request, node)
+    elif body.handle is None and (reader := core.handles.reader_of_other_version(node, request.pid)) is not None:
+        _reply_to_one_reader(core, request, node, len(reader.content))
     else:
         core.reply_attributes(request, node, 0)
+
+
+def _reply_to_one_reader(core: Core, request: Request, node: Inode, size: int) -> None:
+    """Give a size to the caller alone. The notification keeps the kernel from using it for the node's other readers."""
+    found = core.ownership.file_attributes(node, node.file, size, node.file.mtime)
+    core.out.append(replies.invalidate_inode(node.number, -1))
+    core.out.append(replies.attributes(request.unique, found, 0.0))
 
 
 def _set_attributes(core: Core, request: Request, body: requests.SetAttributes) -> None:

@@ -14,6 +14,8 @@ from clusterd.host.kernel import open_process
 _HEAD = 256
 """Bytes to read from /proc/PID/status: enough to include the Tgid line."""
 _TGID = re.compile(rb"^Tgid:\s*([0-9]+)", re.MULTILINE)
+_SHELL = re.compile(r"((ba|da|a|z|k|mk|lk|ya|po|fi|c|tc)?sh(93|-static)?|busybox)( \(deleted\))?")
+"""The names of the shells' programs. /proc marks one that an update has replaced."""
 
 
 class Callers:
@@ -40,6 +42,18 @@ class Callers:
             return thread
         return int(found[1]) if found else thread
 
+    def is_shell(self, thread: int) -> bool:
+        """Return True if this thread belongs to a shell.
+
+        A shell opens the file of a redirection before it executes the command, so this also holds for `cat > file`.
+        Without the permission to see the program, the process's name decides, which for a script is the script's name.
+        """
+        try:
+            name = os.readlink(f"/proc/{thread}/exe").rpartition("/")[2]  # noqa: PTH115  much faster
+        except OSError:
+            name = _read_name(thread)
+        return _SHELL.fullmatch(name) is not None
+
     def has_open(self, thread: int, path: str) -> bool | None:
         """Return True if this thread's process has the path open or as its working directory.
 
@@ -53,6 +67,13 @@ class Callers:
             return None
         except OSError:  # the process has exited
             return False
+
+
+def _read_name(thread: int) -> str:
+    try:
+        return Path(f"/proc/{thread}/comm").read_text(errors="replace").strip()
+    except OSError:
+        return ""
 
 
 def _leads_to(link: Path, wanted: str) -> bool:

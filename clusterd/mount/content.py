@@ -7,6 +7,7 @@ import os
 from functools import partial
 
 from cfs.tree.guests import parse_guest_path
+from clusterd.mount import kernel_size
 from clusterd.mount.context import FOREVER, NAME_VALID, Core, Handler
 from clusterd.mount.events import Failure
 from clusterd.mount.fuse import replies, requests
@@ -160,11 +161,20 @@ def _write(core: Core, request: Request, body: requests.Write) -> None:
         _write_special(core, request, body)
         return
 
-    def then(problem: int) -> None:
-        written = replies.written(request.unique, len(body.data))
-        core.out.append(replies.error(request.unique, problem) if problem else written)
+    def reply(problem: int) -> None:
+        if problem:
+            core.reply_error(request, problem)
+        else:
+            kernel_size.on_written(handle.node, body.offset + len(body.data))
+            core.out.append(replies.written(request.unique, len(body.data)))
 
-    core.handles.write(handle, body.offset, body.data, request.pid, then)
+    def buffered(problem: int) -> None:
+        if not problem and core.handles.commits_each_write(handle):
+            _sync_file(core, handle, reply)
+        else:
+            reply(problem)
+
+    core.handles.write(handle, body.offset, body.data, request.pid, buffered)
 
 
 def _write_special(core: Core, request: Request, body: requests.Write) -> None:

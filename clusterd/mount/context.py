@@ -15,6 +15,7 @@ from typing import Any
 from cfs.limits import FILES_LEVEL, NAME_BYTES
 from cfs.node_status.special_files import format_vmlist
 from cfs.tree.guests import KINDS, parse_guest_path
+from clusterd.mount import kernel_size
 from clusterd.mount.batches import Batches
 from clusterd.mount.drafts import Changed, Drafts
 from clusterd.mount.events import Failure, Fetch, KernelChange, Output
@@ -165,12 +166,15 @@ class Core:
         self.out.append(replies.invalidate_inode(node.number, -1))
 
     def attributes(self, node: Inode, thread: int) -> Attributes:
-        """Return a file's attributes as the calling process sees them, including that process's uncommitted writes."""
+        """Return a file's attributes for a reply, as the calling process sees them, with its uncommitted writes."""
+        size = node.file.size
+        mtime = node.file.mtime
         handle = self.handles.writing_handle(node, thread)
         if handle is not None and handle.buffer is not None:
-            mtime = handle.buffer.mtime or node.file.mtime
-            return self.ownership.file_attributes(node, node.file, len(handle.buffer.content), mtime)
-        return self.ownership.file_attributes(node, node.file, node.file.size, node.file.mtime)
+            size = len(handle.buffer.content)
+            mtime = handle.buffer.mtime or mtime
+        kernel_size.on_reported(node, size)
+        return self.ownership.file_attributes(node, node.file, size, mtime)
 
     def attribute_lifetime(self, node: Inode) -> float:
         """Return how many seconds the kernel may cache the attributes; 0 if processes may see different values."""
@@ -209,7 +213,9 @@ class Core:
             self.reply_error(request, problem)
         else:
             found = self.attributes(node, request.pid)
-            self.out.append(replies.attributes(request.unique, found, self.attribute_lifetime(node)))
+            is_substitute = node.number != request.node  # the kernel would not be notified when its attributes change
+            lifetime = 0.0 if is_substitute else self.attribute_lifetime(node)
+            self.out.append(replies.attributes(request.unique, found, lifetime))
 
     def resolve_name(self, request: Request, name: bytes, making: bool = False) -> str | None:
         """Return the full path of `name` in the request's directory. On failure, reply with an error and return None.

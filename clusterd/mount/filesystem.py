@@ -174,6 +174,7 @@ class FileSystem:
         pages before it receives the new size. If it rereads them in the meantime, it already gets the new content.
         """
         self._core.handles.extend_readers(node, file)
+        node.size_checkers.clear()
         token = self._core.new_number()
         self._growing[token] = node
         self._core.out.append(Notice(token, replies.invalidate_inode(node.number, node.file.size)))
@@ -189,6 +190,7 @@ class FileSystem:
         file, node.extended = node.extended, None
         if file is not None and core.nodes.find_extended(node.path, file) is node:
             node.file, node.cached_content = file, file.data
+            node.size_checkers.clear()
             core.out.append(replies.invalidate_inode(node.number, -1))
         self._update_node(node.path)
         self._answer_shown()

@@ -4,7 +4,8 @@ Reads go through the kernel's page cache. They return the content at the time of
 replaced or removed. Writes bypass the page cache and are collected in a buffer (write_buffers.py).
 
 close(2) and fsync(2) commit the buffer. They return once enough nodes have the operation on disk
-(docs/reference/guarantees.md, S1) and it is visible on this mount.
+(docs/reference/guarantees.md, S1) and it is visible on this mount. Shells ignore errors of close(2), so each write to a
+file that a shell has opened is committed at once, unless the file must stay whole (whole_files.py).
 """
 
 from __future__ import annotations
@@ -17,11 +18,13 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from cfs.limits import INLINE_BYTES, MIB
-from clusterd.mount.events import Failure, LogLine
-from clusterd.mount.fuse.replies import Opened
+from clusterd.mount import kernel_size
+from clusterd.mount.events import Failure, LogLine, Output
+from clusterd.mount.fuse.replies import Opened, invalidate_inode
 from clusterd.mount.mirror import File, Mirror
 from clusterd.mount.nodes import Inode, Nodes
 from clusterd.mount.retries import Retries
+from clusterd.mount.whole_files import must_stay_whole
 from clusterd.mount.write_buffers import Part, WriteBuffer
 
 MAX_BUFFERED_BYTES = 256 * MIB
@@ -45,6 +48,10 @@ class Caller(Protocol):
         """Return the id of the process to which a calling thread belongs."""
         ...
 
+    def is_shell(self, thread: int) -> bool:
+        """Return True if this thread belongs to a shell."""
+        ...
+
     def has_open(self, thread: int, path: str) -> bool | None:
         """Return True if this thread's process has `path` open or uses it as its working directory.
 
@@ -66,6 +73,7 @@ class Handle:
     failed:     error number of a failed write or commit, or 0. Nothing is committed after a failure. Otherwise, the
                 store would get incomplete content, or content for which the program has received an error.
     detached:   True if the file is in the store but missing from the mirror. Further writes fail.
+    redirected: True if a shell has opened the file for writing, as for `command > file`.
     committing: True while a commit is in progress.
     waiting:    calls to resume after the commit.
     """
@@ -81,6 +89,7 @@ class Handle:
     buffer: WriteBuffer | None = None
     failed: int = 0
     detached: bool = False
+    redirected: bool = False
     committing: bool = False
     waiting: deque[Callable[[], None]] = field(default_factory=deque)
 
@@ -89,7 +98,7 @@ class Handles:
     """Manages all open files.
 
     change: a function that applies a change to the tree. It calls back with the result once the mirror is up to date.
-    log:    receives a line for each file whose writes could not be committed.
+    output: receives notifications to the kernel, and a log line for each file whose writes could not be committed.
     """
 
     def __init__(
@@ -99,13 +108,13 @@ class Handles:
         caller: Caller,
         retries: Retries,
         change: Callable[[Part, Callable[[Result], None]], None],
-        log: Callable[[LogLine], None],
+        output: Callable[[Output], None],
     ) -> None:
         self._nodes = nodes
         self._mirror = mirror
         self._caller = caller
         self._change = change
-        self._log = log
+        self._output = output
         self._open: dict[int, Handle] = {}
         self._retries = retries
         self._reserved: dict[str, set[int]] = {}  # path -> threads
@@ -136,12 +145,14 @@ class Handles:
         buffer = WriteBuffer(file.data, new=node.pending or not file.revision, append=bool(flags & os.O_APPEND))
         if flags & os.O_TRUNC:
             buffer.truncate()
-        return self._add(node, file, thread, buffer), Opened.DIRECT_IO
+        handle = self._add(node, file, thread, buffer)
+        kernel_size.on_writer_opened(node, bool(flags & os.O_TRUNC))
+        return handle, Opened.DIRECT_IO
 
     def open_vanished(self, node: Inode, flags: int, thread: int) -> tuple[Handle, Opened]:
         """Open a newly created, empty file that is missing from the mount's copy of the tree."""
         if flags & os.O_ACCMODE == os.O_RDONLY:
-            return self._open_reading(node, node.file, thread)
+            return self._add(node, node.file, thread, None), _PAST_CACHE
         buffer = WriteBuffer(b"", new=False, append=bool(flags & os.O_APPEND))
         handle = self._add(node, node.file, thread, buffer)
         handle.detached = self._mirror.revision < node.file.revision
@@ -172,12 +183,27 @@ class Handles:
         """Return True if another process has created this file but not closed it yet. Such a file cannot be read."""
         return node.pending and self.writing_handle(node, thread) is None
 
-    def _open_reading(self, node: Inode, file: File, thread: int) -> tuple[Handle, Opened]:
-        # In these cases the kernel has the size or pages of a different version.
-        if node.writers or node.retired or self._end_reservation(node.path, thread):
-            return self._add(node, file, thread, None, cached=False), _PAST_CACHE
+    def _open_reading(self, node: Inode, file: File, thread: int) -> tuple[Handle, Opened] | int:
+        """Open a file for reading. Use the page cache only if the kernel has the size and pages of this version."""
+        if node.writers and not node.retired:  # the size is the writer's
+            return self._add(node, file, thread, None), _PAST_CACHE
+        if node.retired or not kernel_size.is_current(node, thread):
+            return self._open_in_doubt(node, file, thread)
+        if self._end_reservation(node.path, thread):
+            return self._add(node, file, thread, None), _PAST_CACHE
         handle = self._add(node, node.extended or file, thread, None, cached=True)
         return handle, _STILL_CACHED if node.cached_content is handle.content else Opened.NOFLUSH
+
+    def _open_in_doubt(self, node: Inode, file: File, thread: int) -> tuple[Handle, Opened] | int:
+        """Make the kernel repeat the open with new attributes. If this is the repetition, bypass the page cache."""
+        if node.retired or kernel_size.start_check(node, thread):
+            self._output(invalidate_inode(node.number, -1))
+        if self._retries.start_for_reading(thread, node.path):
+            return errno.ESTALE
+        self._end_reservation(node.path, thread)
+        if node.retired and not node.open_count:
+            node.file = file  # for fstat(2) and mmap(2)
+        return self._add(node, file, thread, None), _PAST_CACHE
 
     def _add(self, node: Inode, file: File, thread: int, buffer: WriteBuffer | None, cached: bool = False) -> Handle:
         self._last += 1
@@ -185,7 +211,9 @@ class Handles:
         above = self._mirror.find(node.path.rpartition("/")[0]) if buffer is not None else None
         directory = above.inode if above is not None else 0
         handle = Handle(self._last, node, thread, processes, file.data, file.inode, directory, cached, buffer)
+        handle.redirected = buffer is not None and self._caller.is_shell(thread)
         self._open[handle.number] = handle
+        self._retries.on_opened(thread)
         if cached:
             node.readers += 1
         elif buffer is not None:
@@ -220,7 +248,7 @@ class Handles:
         if handle.failed and handle.buffer is not None and handle.buffer.changed:  # shells ignore errors of close(2)
             unknown = "may not have been saved: the cluster did not answer"
             why = unknown if handle.failed == errno.ETIMEDOUT else f"not saved: {os.strerror(handle.failed)}"
-            self._log(LogLine(f"{node.path}: write {why}"))
+            self._output(LogLine(f"{node.path}: write {why}"))
         if handle.cached:
             node.readers -= 1
         elif handle.buffer is not None:
@@ -256,6 +284,8 @@ class Handles:
         else:
             end = (len(buffer.content) if buffer.append else offset) + len(data)
             problem = self._check_growth(handle, buffer, end)
+            if not problem and handle.redirected and not self._has_room(handle, end):
+                problem = handle.failed = errno.ENOSPC
             if not problem:
                 buffer.write(offset, data)
                 process = self._process_of(handle, thread)
@@ -299,6 +329,23 @@ class Handles:
             handle.failed = problem
         return problem
 
+    def _has_room(self, handle: Handle, size: int) -> bool:
+        """Return False if the tree is too full for the file to have this size, by the rules of cfs/tree/apply.py."""
+        mirror = self._mirror
+        path = self._target_path(handle)
+        if path is None or mirror.mark is None:
+            return True
+        limits = mirror.mark["limits"]
+        stored = mirror.files.get(path)
+        if stored is None and len(mirror.files) >= limits["entries"]:
+            return False
+        growth = size - (0 if stored is None else stored.size)
+        return bool(growth <= 0 or mirror.size + growth <= limits["total_bytes"])
+
+    def commits_each_write(self, handle: Handle) -> bool:
+        """Return True if a write through this handle must be stored before it returns."""
+        return handle.redirected and not must_stay_whole(self._target_path(handle) or handle.node.path)
+
     def _buffered_bytes(self) -> int:
         return sum(len(one.buffer.content) for one in self._open.values() if one.buffer)
 
@@ -308,6 +355,19 @@ class Handles:
             return None
         mine = [one for one in self._open.values() if one.node is node and one.buffer is not None]
         return next((one for one in reversed(mine) if self._is_used_by(one, thread)), None)
+
+    def reader_of_other_version(self, node: Inode, thread: int) -> Handle | None:
+        """Return the newest handle through which this thread's process reads the node, if it has another size.
+
+        That happens if a file changes while it is being opened, and other programs hold the node's own version.
+        """
+        if not node.uncached_readers or self.writing_handle(node, thread) is not None:
+            return None
+        process = self._caller.process_of(thread)
+        for handle in reversed(self._open.values()):
+            if handle.node is node and self._caller.process_of(handle.thread) == process:
+                return None if handle.cached or len(handle.content) == node.file.size else handle
+        return None
 
     def has_open(self, node: Inode, thread: int) -> bool:
         """Return True if this thread's process has the node open."""
@@ -359,7 +419,7 @@ class Handles:
         """Commit the buffered writes when a descriptor is closed, unless a later close will do so.
 
         A forked child inherits all descriptors. A close by the child commits only if the child has written to the file
-        and the process that opened the file has already closed it. So `{ one; two; } > file` makes a single change.
+        and the process that opened the file has already closed it. So `{ one; two; } > storage.cfg` is a single change.
 
         A truncated, still empty file is not committed while the process has another descriptor for it. For `> file`,
         a shell opens the file with one descriptor, closes that, and writes through another. The file must not appear

@@ -52,6 +52,8 @@ class HeldRequests:
         if isinstance(body, requests.Flush | requests.Release):
             handle = core.handles.get(body.handle)
             return handle is not None and handle.buffer is not None and handle.buffer.changed
+        if isinstance(body, requests.Write) and (handle := core.handles.get(body.handle)) is not None:
+            return core.handles.commits_each_write(handle)
         if isinstance(body, requests.Lookup):
             return self.paused and request.node == ROOT and core.root.has(body.name.decode(errors="replace"))
         if core.root.name_of(request.node) is not None:

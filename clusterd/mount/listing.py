@@ -7,6 +7,7 @@ import stat
 from operator import itemgetter
 
 from cfs.limits import NAME_BYTES
+from clusterd.mount import kernel_size
 from clusterd.mount.context import NAME_VALID, Core, Handler, Listing
 from clusterd.mount.fuse import replies, requests
 from clusterd.mount.fuse.replies import DirectoryPage
@@ -104,6 +105,7 @@ def _add_entry(
         core.nodes.drop_if_unused(node)
         return False
     node.lookups += 1
+    kernel_size.on_reported(node, node.file.size)
     return True
 
 

@@ -1,6 +1,6 @@
 """Tracks FUSE nodes: the files and directories that the kernel has looked up and addresses by number.
 
-While a node is being read through the page cache, its pages, size and attributes all belong to one version of the file.
+While a node is being read, its pages, size and attributes all belong to one version of the file.
 If the file changes or is opened for writing during this time, the node is *retired*. A retired node remains unchanged
 for programs that have it open. The kernel is made to look up the name again, which yields a new node.
 Invariants between calls:
@@ -11,7 +11,7 @@ Invariants between calls:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from clusterd.mount.mirror import File
 
@@ -39,6 +39,8 @@ class Inode:
     retired:          True if the node serves only programs that have it open.
     gone:             True if the file no longer has a name.
     removed:          True if a program on this host has removed the file.
+    kernel_size:      the size that the kernel has for the node, or None if that is in doubt (kernel_size.py).
+    size_checkers:    the threads whose next open shows that the kernel has the size of `file`.
     """
 
     number: int
@@ -55,6 +57,8 @@ class Inode:
     gone: bool = False
     removed: bool = False
     extended: File | None = None
+    kernel_size: int | None = None
+    size_checkers: set[int] = field(default_factory=set)
 
     @property
     def open_count(self) -> int:
@@ -119,7 +123,7 @@ class Nodes:
 
     def _add(self, file: File, inode: int, pending: bool) -> Inode:
         self._last += 1
-        node = Inode(self._last, file.path, file, inode, pending=pending)
+        node = Inode(self._last, file.path, file, inode, pending=pending, kernel_size=file.size)
         self._by_number[node.number] = self._by_path[file.path] = node
         return node
 
@@ -149,10 +153,12 @@ class Nodes:
         kind = node.file.directory == file.directory
         same = kind and (node.pending or node.file.inode == file.inode)
         node.gone = not same
-        if not same or (node.readers and node.file.data is not file.data and node.file.data != file.data):
+        is_read = node.readers or (node.uncached_readers and not node.pending)
+        if not same or (is_read and node.file.data is not file.data and node.file.data != file.data):
             self.retire(node)
             return None
         node.file, node.pending, node.extended = file, False, None
+        node.size_checkers.clear()
         return node
 
     def find_extended(self, path: str, file: File | None) -> Inode | None:

@@ -46,6 +46,7 @@ class Retries:
 
     def __init__(self) -> None:
         self._retries: dict[int, Retry] = {}
+        self._unopened: dict[int, str] = {}  # thread -> the path of its last ESTALE, unless it has opened a file since
 
     def __contains__(self, thread: int) -> bool:
         """Return True if this thread is retrying a system call. Its requests must then be passed to `on_request`."""
@@ -79,6 +80,22 @@ class Retries:
             retry.ended = True  # the same request may call this again
             return False
         self._retries[thread] = Retry(path)
-        if len(self._retries) > _MAX_THREADS:
-            del self._retries[next(iter(self._retries))]
+        self._unopened[thread] = path
+        for table in (self._retries, self._unopened):
+            if len(table) > _MAX_THREADS:
+                del table[next(iter(table))]
         return True
+
+    def start_for_reading(self, thread: int, path: str) -> bool:
+        """Like `start`, for an open that can also be served without a retry. Return False if in any doubt.
+
+        Some calls are repeated without a lookup, such as the open of a bind-mounted file or of /dev/stdin.
+        """
+        last = self._unopened.get(thread)
+        if last is not None and Retry(last).may_continue(path):
+            return False
+        return self.start(thread, path)
+
+    def on_opened(self, thread: int) -> None:
+        """Record that this thread has opened a file, which ends its system call."""
+        self._unopened.pop(thread, None)

@@ -34,7 +34,7 @@ KEPT = {
     "_core.mirror": ("mark", "files", "size", "drafts", "draft_changes", "_children", "_paths"),
     "_core.nodes": ("_by_number", "_by_path", "_created_here", "_retired", "_last"),
     "_core.ownership": ("writable",),
-    "_core.retries": ("_retries",),
+    "_core.retries": ("_retries", "_unopened"),
     "_core.root": ("_texts", "_stale", "_open", "_last"),
     "_held": ("_requests", "paused"),
 }

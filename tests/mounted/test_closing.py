@@ -132,17 +132,6 @@ def test_an_open_file_grows_for_its_readers(mounts: Places) -> None:
         wait_until(lambda: file.read() == b"two\n", "the second line")
 
 
-def test_the_output_of_several_commands_appears_at_once(mounts: Places) -> None:
-    """Readers see the output of `{ one; two; } > file` only after both commands have ended."""
-    first, second, _ = mounts
-    (first / "file").write_bytes(b"old\n")
-    wait_for_file(second / "file", b"old\n")
-    with reading_all(first / "file", second / "file") as found:
-        script = "for i in 1 2 3 4 5; do { /bin/echo first; /bin/echo second; } > file; done"
-        subprocess.run(["sh", "-c", script], cwd=first, check=True)
-    assert found <= {b"old\n", b"first\nsecond\n"}
-
-
 def test_close_reports_an_error_to_any_thread(mounts: Places) -> None:
     """A thread that closes a file gets its error, even if other threads have opened and written the file."""
     (mounts[0] / "d").mkdir()

@@ -105,6 +105,7 @@ class KernelModel:
         self.system = FileSystem(0, None, self, lambda: NOW)
         self.log: list[str] = []
         self.counts: Counter[str] = Counter()  # requests by name
+        self.shells: set[int] = set()  # processes
         self._daemon = daemon
         self._later = later
         self._inodes = {ROOT: Inode(ROOT, 1, mode=stat.S_IFDIR)}
@@ -121,6 +122,9 @@ class KernelModel:
 
     def process_of(self, thread: int) -> int:
         return thread
+
+    def is_shell(self, thread: int) -> bool:
+        return thread in self.shells
 
     def has_open(self, thread: int, path: str) -> bool:
         return any(file.path == path and thread in file.users for file in self._files)

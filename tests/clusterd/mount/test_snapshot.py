@@ -27,7 +27,7 @@ NOT_KEPT = {
     "": "_daemon_absent _replacing _modes _growing _waiting",
     "_core": "caller clock show connected out batches changes fetches listings renames",
     "_core.drafts": "_host _mirror _timer_running",
-    "_core.handles": "_nodes _mirror _caller _change _log _retries",
+    "_core.handles": "_nodes _mirror _caller _change _output _retries",
     "_core.late_releases": "_mirror _change _writable",
     "_core.mirror": "_replacing _gone _rows _pieces",
     "_core.nodes": "_on_retired",
