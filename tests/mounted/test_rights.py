@@ -21,12 +21,12 @@ CALLS: dict[str, Callable[[Path], object]] = {
     "readlink": lambda file: os.readlink(next(one for one in file.parents if one.is_mount()) / "local"),  # noqa: PTH115
     "read": Path.read_bytes,
     "write": lambda file: file.write_bytes(b"x"),
-    "create": lambda file: file.with_name("new").touch(),
+    "create": lambda file: file.with_name("forbidden").touch(),
     "setattr": lambda file: os.utime(file, (1, 1)),
-    "mkdir": lambda file: file.with_name("new").mkdir(),
+    "mkdir": lambda file: file.with_name("forbidden").mkdir(),
     "unlink": Path.unlink,
     "rmdir": lambda file: file.with_name("empty").rmdir(),
-    "rename": lambda file: file.rename(file.with_name("new")),
+    "rename": lambda file: file.rename(file.with_name("forbidden")),
 }
 
 
