@@ -149,8 +149,15 @@ def test_the_last_of_several_waking_nodes_returns_the_arbiters_vote(story: Story
     s = cluster(story, 4, device=True, device_votes=1)
     asleep_without_cleanup(s, 4, 3, 2)
     version = s.version(1)
-    awake(s, 2, 3, 4)
-    s.run(0.5)
+    s.acked(1, "x")
+    for late in (3, 4):
+        s.stage.hosts[late].storage.log_delay = 0.5
+    s.start(3, 4)
+    awake(s, 2)
+    for late in (3, 4):
+        s.stage.hosts[late].storage.log_delay = 0.0
+    s.until(lambda: votes(s) == [1, 1, 1, 1], "all votes")
+    s.run(1.0)
     assert (device_votes(s), s.version(1)) == (1, version + 4)
 
 
