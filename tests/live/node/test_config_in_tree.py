@@ -59,6 +59,8 @@ def test_corosync_conf_in_the_tree(lab: Callable[..., Cluster]) -> None:
         assert (code, answer["error"]["code"], len(answer["error"]["problems"])) == (2, "CONFIG", reasons), stderr
         if text is wrong:
             assert all(re.match(rf"{CONFIGURATION}:\d+: ", problem) for problem in answer["error"]["problems"])
+        elif text is older:
+            assert "clusterctl config edit" in answer["error"]["problems"][0]
         else:
             assert "raise it to 4 or more" in answer["error"]["problems"][0]
         assert answer["error"]["problems"][0] in cluster.log(1)
