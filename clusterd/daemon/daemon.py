@@ -373,6 +373,7 @@ class Daemon:
             abandon_join=self._abandon_join,
             exists=handlers.may_change,
             own_certificate=handlers.read_own_certificate,
+            has_mount=self._server.has_mount,
             values={
                 interfaces.ADDRESSES: self._encode_addresses,
                 network_card.SPEEDS: network_card.encode_speeds,

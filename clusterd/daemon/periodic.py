@@ -19,7 +19,8 @@ from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.responses.status import Problem
 from clusterd.daemon.config_file import ConfigFile
 from clusterd.daemon.job_runner import run_job
-from clusterd.health.problems import backup_problem, certificate_problem, disk_problem, host_name_problem
+from clusterd.daemon.mount_check import MountCheck, is_mount_used
+from clusterd.health.problems import backup_problem, certificate_problem, disk_problem, host_name_problem, mount_problem
 from clusterd.host import daily_backup
 from clusterd.paths import AUTHORITY
 from clusterd.server.admission.admission import CHECK_INTERVAL, Admission
@@ -56,6 +57,7 @@ class PeriodicTasks:
     abandon_join:    restarts the daemon with the files that this host had before the join.
     exists:          returns True if the tree is writable and contains the given file.
     own_certificate: returns the certificate and key that the administrator has supplied for this node, or None.
+    has_mount:       returns True if clusterd-mount is connected to this daemon.
     values:          maps each status key to a function that returns its current value. Changes are published.
     publish:         sends a status value to all nodes.
     report:          reports or clears a problem of this node (server/handlers/cluster_problems.py).
@@ -76,6 +78,7 @@ class PeriodicTasks:
         abandon_join: Callable[[], None],
         exists: Callable[[str], bool],
         own_certificate: Callable[[], tuple[bytes, bytes] | None],
+        has_mount: Callable[[], bool],
         values: Mapping[str, Callable[[], bytes]],
         publish: Callable[[str, bytes], None],
         report: Callable[[str, Problem | None], None],
@@ -94,6 +97,7 @@ class PeriodicTasks:
         self._began = loop.time()
         self._exists = exists
         self._own_certificate = OwnCertificateCheck(own_certificate)
+        self._mount = MountCheck(has_mount)
         self._values = values
         self._publish = publish
         self._report = report
@@ -137,6 +141,7 @@ class PeriodicTasks:
             await self._resolve_join()
         if self._socket == DEFAULT_SOCKET:  # these concern only the host's own daemon
             await self._check_backup()
+            await self._check_mount()
             self._check_host_name()
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
@@ -187,6 +192,14 @@ class PeriodicTasks:
         with contextlib.suppress(OSError):
             last, me = await self._loop.run_in_executor(None, daily_backup.read_last_run), self._config().me
             self._report("backup", backup_problem(me, self._config().name_of(me), last, time.time()))
+
+    async def _check_mount(self) -> None:
+        """Report a problem if this host uses the mount, but clusterd-mount is not running."""
+        with contextlib.suppress(OSError):
+            is_overdue = self._mount.is_overdue(self._loop.time())
+            has_stopped = is_overdue and await self._loop.run_in_executor(None, is_mount_used)
+            me = self._config().me
+            self._report("mount", mount_problem(me, self._config().name_of(me)) if has_stopped else None)
 
     async def _renew(self) -> None:
         """Renew the certificates in a separate process, and report a failure as a problem of this node."""

@@ -600,6 +600,13 @@ def firewall_problem(node: int, name: str, reason: str) -> Problem:
     return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor", code="firewall_not_adapted")
 
 
+def mount_problem(node: int, name: str) -> Problem:
+    """Return a warning that a node's clusterd-mount has been stopped, or has crashed and not come back."""
+    text = f"/etc/pve is not available on {name}, because clusterd-mount is not running"
+    fix = f"on {name}: clusterctl start; if that does not help, see the log of clusterd-mount"
+    return warning("files", node, text, fix, code="mount_stopped")
+
+
 def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Problem | None:
     """Return a problem if a node's daily backup has failed or is overdue.
 

@@ -23,10 +23,11 @@ import uvloop
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import proxmox
 from clusterd.host.log import configure_logging
+from clusterd.host.mount_table import DEFAULT_MOUNT
 from clusterd.host.service_command import HELP_OPTIONS, invoke, level_option, socket_option, version_option
 from clusterd.host.systemd import RESTART_SIGNAL, Notifier
 from clusterd.host.waiting import wait_until_async
-from clusterd.mount import handover, mounting, ssh_withdrawal
+from clusterd.mount import floor, handover, mounting, ssh_withdrawal
 from clusterd.mount.callers import Callers
 from clusterd.mount.daemon_client import DaemonClient
 from clusterd.mount.events import Fetch, KernelChange, LogLine, Notice, Released, Timer
@@ -38,7 +39,6 @@ from transport.errors import Refused
 from transport.io.failures import log_failure
 from transport.io.repeat import Repeater
 
-DEFAULT_MOUNT = Path("/etc/pve")
 TREE_TIMEOUT = 10.0
 """Seconds for which programs wait for the first tree. Afterwards, they get an error until it has arrived."""
 START_TIMEOUT = 50.0
@@ -84,6 +84,7 @@ class Mount:
         self._system = FileSystem(os.geteuid(), group, Callers(mounting.kernel_path(directory)), time.time_ns)
         self._session = DaemonClient(self._socket_path, self._system, self._pump, self._log)
         self._kernel: KernelConnection | None = None
+        is_hosts_own = directory == DEFAULT_MOUNT and self._socket_path == DEFAULT_SOCKET and os.geteuid() == 0
         descriptor = handover.take_over(directory, self._system.restore, self._notify, self._log)
         following = loop.create_task(self._session.follow())
         following.add_done_callback(self._on_follow_ended)
@@ -92,6 +93,9 @@ class Mount:
             await self._resume(descriptor)
             self._log.info(f"took over the mount at {directory}")
         else:
+            if is_hosts_own:
+                await loop.run_in_executor(None, mounting.unmount_dead, directory)
+                await loop.run_in_executor(None, floor.lay, directory)
             descriptor = await loop.run_in_executor(None, mounting.mount, directory, "clusterd", True)
             self._system.set_starting(True)
             self._connect(descriptor)
@@ -99,7 +103,7 @@ class Mount:
             await self._wait_for_tree()
         assert self._kernel is not None
         self._notify.ready(f"mounted at {directory}")
-        if directory == DEFAULT_MOUNT and self._socket_path == DEFAULT_SOCKET and os.geteuid() == 0:
+        if is_hosts_own:
             self._withdrawing = log_failure(loop.create_task(ssh_withdrawal.follow(DEFAULT_SOCKET, self._log)))
         await self._stopping.wait()
         if self._replaced:
@@ -108,6 +112,8 @@ class Mount:
         try:
             await loop.run_in_executor(None, mounting.unmount, directory)
             self._kernel.close()
+            if is_hosts_own:  # a mount that version 0.4 has made has no floor yet
+                await loop.run_in_executor(None, floor.lay, directory)
         finally:
             await self._save_drafts()
         following.cancel()

@@ -22,6 +22,7 @@ from typing import IO, NoReturn
 
 from clusterd.host.children import start_detached
 from clusterd.host.kernel import create_memory_file
+from clusterd.host.mount_table import FLOOR
 from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting
 from clusterd.mount.snapshot import Unreadable
@@ -32,10 +33,15 @@ HANDED_OVER = 75
 SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 _NAME = "clusterd-mount"
-_WATCHER = 'echo; exec >/dev/null; cat; timeout 30 stat -f "$1" || timeout 5 stat -f "$1" || umount --force --lazy "$1"'
+_WATCHER = f"""
+echo; exec >/dev/null; cat
+is_floor() {{ grep -F " $1 " /proc/mounts | tail -n 1 | grep -F " {FLOOR} "; }}
+timeout 30 stat -f "$1" || is_floor "$1" || timeout 5 stat -f "$1" || is_floor "$1" || umount --force --lazy "$1"
+"""
 """A script that waits for the end of its input, and then unmounts unless another process serves the mount in time.
 
-The second test succeeds if that process has refused the connection and unmounted it.
+If that process has refused the connection, the first stat fails. The script then finds the floor (floor.py) or the new
+mount, and must leave both alone.
 """
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 import ctypes
 import errno
 import os
-import re
 import select
 import shutil
 import socket
@@ -17,10 +16,10 @@ import subprocess
 import threading
 from pathlib import Path
 
+from clusterd.host import mount_table
 from transport.errors import Refused
 
-KIND = "fuse.clusterd"
-"""The file system type in /proc/mounts and findmnt(8)."""
+KIND = mount_table.TREE
 ANSWER_TIMEOUT = 5.0
 """Seconds to wait for the process that serves a mount before reporting that it does not answer."""
 
@@ -32,16 +31,26 @@ _DEAD = (errno.ENOTCONN, errno.ECONNABORTED, errno.ECONNREFUSED)
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def mount(path: Path, name: str, allow_other: bool) -> int:
+def mount(path: Path, name: str, allow_other: bool, kind: str = KIND) -> int:
     """Mount a FUSE file system at `path`. Return the descriptor from which the kernel's requests are read.
 
-    path:        an empty directory, created if missing.
+    path:        an empty directory, created if missing, or one with the floor (floor.py).
     name:        the source to show in the mount table. It must not contain commas.
     allow_other: True to allow access by all users. For an ordinary user, /etc/fuse.conf must permit this.
+    kind:        the type to show in the mount table. Only root can choose it.
 
     Raises Refused if the mount fails.
     """
     unmount_dead(path)
+    target = kernel_path(path)
+    if not mount_table.list_types(target):  # the floor was laid on an empty directory
+        _prepare_directory(path)
+    if os.geteuid() == 0:
+        return _by_root(target, name, allow_other, kind)
+    return _by_user(target, name, allow_other)
+
+
+def _prepare_directory(path: Path) -> None:
     target = kernel_path(path)
     try:
         target.mkdir(exist_ok=True)
@@ -49,21 +58,24 @@ def mount(path: Path, name: str, allow_other: bool) -> int:
             raise Refused(f"{path} is not empty: move its files elsewhere first, because a mount would hide them")
     except OSError as error:
         raise Refused(f"{path} cannot be used as a mount point: {error.strerror}") from error
-    return _by_root(target, name, allow_other) if os.geteuid() == 0 else _by_user(target, name, allow_other)
 
 
 def unmount(path: Path) -> None:
     """Unmount the file system at `path`, even if it is in use. Later operations on open files fail.
 
-    Does nothing if no file system is mounted there. Raises Refused if unmounting fails.
+    Does nothing if no file system is mounted there, or only the floor. Raises Refused if unmounting fails.
     """
     target = kernel_path(path)
-    if mounted_type(target) is None:
-        return
+    if mounted_type(target) is not None:
+        unmount_topmost(target)
+
+
+def unmount_topmost(target: Path) -> None:
+    """Unmount whatever is mounted last at `target`, a result of `kernel_path`. Raises Refused if that fails."""
     if os.geteuid() != 0:
         _fusermount("-u", "-z", "--", str(target))
     elif _libc.umount2(os.fsencode(target), _FORCE | _DETACH) != 0:
-        raise Refused(f"{path} could not be unmounted: {os.strerror(ctypes.get_errno())}")
+        raise Refused(f"{target} could not be unmounted: {os.strerror(ctypes.get_errno())}")
 
 
 def unmount_dead(path: Path) -> None:
@@ -73,7 +85,7 @@ def unmount_dead(path: Path) -> None:
     """
     target = kernel_path(path)
     while (there := mounted_type(target)) is not None:
-        if not there.startswith("fuse") or not _is_dead(target):
+        if not there.startswith("fuse") or not is_dead(target):
             raise Refused(f"a file system ({there}) is already mounted at {path}: run `umount {path}` first")
         unmount(target)
 
@@ -81,7 +93,7 @@ def unmount_dead(path: Path) -> None:
 def responds(path: Path) -> bool:
     """Return True if the process that serves this mount answers within ANSWER_TIMEOUT."""
     try:
-        return not _is_dead(path)
+        return not is_dead(path)
     except Refused:
         return False
 
@@ -96,7 +108,7 @@ def is_connected(descriptor: int, path: Path) -> bool:
     return not poll.poll(0) and mounted_type(kernel_path(path)) == KIND
 
 
-def _is_dead(target: Path) -> bool:
+def is_dead(target: Path) -> bool:
     """Return True if the process that served this mount has exited.
 
     Uses statfs, because the kernel may answer stat from its cache without asking the process. Raises Refused if the
@@ -122,21 +134,16 @@ def _is_dead(target: Path) -> bool:
 def kernel_path(path: Path) -> Path:
     """Return the path as it appears in /proc/self/mountinfo. Unlike `resolve`, this does not access a mount there."""
     target = path.absolute().parent.resolve() / path.name
-    return target if mounted_type(target) else target.resolve()
+    return target if mount_table.list_types(target) else target.resolve()
 
 
 def mounted_type(target: Path) -> str | None:
-    """Return the type of the topmost file system mounted at `target`, or None (see proc_pid_mountinfo(5))."""
-    kind = None
-    for line in Path("/proc/self/mountinfo").read_bytes().splitlines():
-        fields = line.split(b" ")
-        point = re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), fields[4])
-        if point == os.fsencode(target):
-            kind = os.fsdecode(fields[fields.index(b"-") + 1])
-    return kind
+    """Return the type of the topmost file system mounted at `target`, or None if there is none or it is the floor."""
+    types = mount_table.list_types(target)
+    return types[-1] if types and types[-1] != mount_table.FLOOR else None
 
 
-def _by_root(target: Path, name: str, allow_other: bool) -> int:
+def _by_root(target: Path, name: str, allow_other: bool, kind: str) -> int:
     try:
         descriptor = os.open(_DEVICE, os.O_RDWR | os.O_CLOEXEC)
     except OSError as error:
@@ -147,7 +154,7 @@ def _by_root(target: Path, name: str, allow_other: bool) -> int:
     if allow_other:
         options += ",allow_other"
     flags = _NOSUID | _NODEV | _NOATIME
-    if _libc.mount(name.encode(), os.fsencode(target), KIND.encode(), flags, options.encode()) != 0:
+    if _libc.mount(name.encode(), os.fsencode(target), kind.encode(), flags, options.encode()) != 0:
         code = ctypes.get_errno()
         os.close(descriptor)
         raise Refused(f"{target} could not be mounted: {os.strerror(code)}")

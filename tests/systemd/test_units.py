@@ -13,6 +13,7 @@ from clusterd.host import power
 FOLDER = Path(__file__).parents[2] / "systemd"
 UNIT = FOLDER / "clusterd.service"
 MOUNT = FOLDER / "clusterd-mount.service"
+MOUNT_POINT = FOLDER / "clusterd-mount-point.service"
 WEB = FOLDER / "clusterd-web.service"
 FIREWALL = FOLDER / "clusterd-firewall.service"
 BACKUP = FOLDER / "clusterd-backup.service"
@@ -54,7 +55,7 @@ def settings(unit: Path) -> configparser.RawConfigParser:
 @needs_systemd
 @pytest.mark.parametrize(
     "unit",
-    [UNIT, MOUNT, WEB, FIREWALL, BACKUP, ARBITER, COROSYNC, PMXCFS, GUESTS, GUEST, GUARD, FENCE],
+    [UNIT, MOUNT, MOUNT_POINT, WEB, FIREWALL, BACKUP, ARBITER, COROSYNC, PMXCFS, GUESTS, GUEST, GUARD, FENCE],
     ids=lambda unit: unit.stem,
 )
 def test_systemd_accepts_the_unit(unit: Path, tmp_path: Path):
@@ -95,10 +96,11 @@ def test_exposure_is_limited(unit: Path, most: float, tmp_path: Path):
     assert level and float(level[1]) <= most, run.stdout[-400:] + run.stderr
 
 
-def test_the_mount_is_visible_to_all_processes():
+@pytest.mark.parametrize("unit", [MOUNT, MOUNT_POINT], ids=lambda unit: unit.stem)
+def test_the_mount_is_visible_to_all_processes(unit: Path):
     """The unit of clusterd-mount has no setting that creates a mount namespace, in which only the process itself would
     see the mount. MountFlags=shared does not help."""
-    assert [name for name in settings(MOUNT)["Service"] if NAMESPACED.fullmatch(name)] == []
+    assert [name for name in settings(unit)["Service"] if NAMESPACED.fullmatch(name)] == []
     assert NAMESPACED.fullmatch("ReadWritePaths") and NAMESPACED.fullmatch("ProtectKernelLogs")
 
 

@@ -13,7 +13,8 @@ import os
 import struct
 from pathlib import Path
 
-from clusterd.mount import mounting
+from clusterd.mount import floor, mounting
+from transport.errors import Refused
 
 _GET_FLAGS, _SET_FLAGS, _IMMUTABLE = 0x80086601, 0x40086602, 0x10  # linux/fs.h
 
@@ -30,7 +31,9 @@ def protect(directory: Path) -> None:
 
 
 def release(directory: Path) -> None:
-    """Make the mount point an ordinary directory again."""
+    """Make the mount point an ordinary directory again, unless a running process serves a mount there."""
+    with contextlib.suppress(Refused):  # a mount that hangs, or a user who may not unmount
+        floor.remove(directory)
     if mounting.mounted_type(directory) is None:
         with contextlib.suppress(OSError):
             _set_immutable(directory, False)

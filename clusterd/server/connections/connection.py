@@ -83,6 +83,8 @@ class Connection(asyncio.Protocol):
         self._subscriptions: dict[int, Subscription] = {}
         self._recorded: dict[int, OnAnswer] = {}  # the unanswered requests that belong in the record
         self._greeted = False
+        self.is_mount = False
+        """True if the client is a clusterd-mount that root has started."""
         self._session: Session | None = None  # of the user for whom the process acts
         self._session_checks: Repeater | None = None
         self._leased = False  # used for a lease: a command that runs as another user may have inherited the socket
@@ -304,6 +306,7 @@ class Connection(asyncio.Protocol):
         self._contents.complete(arguments if isinstance(arguments, dict) else {})
         if not self._greeted and isinstance(version := message.get("hello"), int):
             self.peer = self.caller = self._server.authority.with_origin(self.peer, message.get("origin"))
+            self.is_mount = message.get("client") == "mount" and self.peer.uid == 0
             self._greet(version, message.get("credential"))
         elif self._greeted and self._is_fresh(ident) and isinstance(name, str) and isinstance(arguments, dict):
             self._request(ident, name, arguments)

@@ -159,6 +159,10 @@ class ControlServer:
                 connection.close()
         self.authority.group = group
 
+    def has_mount(self) -> bool:
+        """Return True if a clusterd-mount that root has started is connected."""
+        return any(connection.is_mount for connection in self._connections)
+
     # called by connections
 
     def limits_of(self, peer: Peer) -> Limits:

@@ -56,6 +56,7 @@ def started(
         abandon_join=nothing,
         exists=lambda _: certificates,
         own_certificate=lambda: None,
+        has_mount=lambda: True,
         values={interfaces.ADDRESSES: lambda: interfaces.encode_usable()},
         publish=lambda key, data: said.append((key, data)),
         report=(reports if reports is not None else {}).__setitem__,

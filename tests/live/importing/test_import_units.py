@@ -51,3 +51,4 @@ def test_the_units_of_corosync_change_with_the_cluster(tmp_path: Path) -> None:
             run_import(members, "--undo")
             assert corosync_unit(one) == ("corosync", "active")
             assert one.run("systemctl", "is-enabled", "clusterd", check=False).stdout == "disabled\n"
+            one.run_line("touch /etc/pve/file && rm /etc/pve/file")

@@ -374,6 +374,7 @@ def check_administration(host: NamespaceHost) -> None:
     assert host.run("systemctl", "is-enabled", *UNITS).stdout.split() == ["enabled"] * len(
         UNITS
     )  # the next boot starts it
+    assert "Transport endpoint is not connected" in host.run("ls", "/etc/pve", check=False).stderr
     assert host.run("touch", "/etc/pve/unmounted", check=False).returncode != 0, "this file would prevent the mount"
     host.run(CTL, "start")
     wait_until_complete(host)

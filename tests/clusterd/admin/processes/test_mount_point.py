@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from clusterd.admin.processes import mount_point
-from clusterd.mount import mounting
+from clusterd.host import mount_table
+from clusterd.mount import floor, mounting
+from transport.errors import Refused
 
 
 @pytest.fixture
@@ -43,6 +47,33 @@ def test_files_in_the_way_can_be_moved(directory: Path) -> None:
     mount_point.protect(directory)
     with pytest.raises(PermissionError):
         (directory / "file").touch()
+
+
+@pytest.mark.system
+@pytest.mark.needs("root")
+@pytest.mark.hardware("FUSE")
+def test_the_floor_gives_errors_until_it_is_released(directory: Path) -> None:
+    """systemd needs stat to work on the directory itself. A tree above the floor comes and goes without harming it."""
+    floor.lay(directory)
+    floor.lay(directory)
+    os.close(mounting.mount(directory, "clusterd", True))
+    mounting.unmount_dead(directory)
+    mounting.unmount(directory)
+    assert mount_table.list_types(directory) == [mount_table.FLOOR]
+    assert directory.is_dir()
+    for access in (lambda: list(directory.iterdir()), (directory / "file").stat, (directory / "file").touch):
+        with pytest.raises(OSError, match=os.strerror(errno.ENOTCONN)):
+            access()
+    os.close(mounting.mount(directory, "clusterd", True))
+    mount_point.release(directory)
+    (directory / "file").touch()
+
+
+def test_the_floor_hides_no_files(directory: Path) -> None:
+    directory.mkdir()
+    (directory / "file").touch()
+    with pytest.raises(Refused, match="not empty"):
+        floor.lay(directory)
 
 
 def test_a_mounted_directory_is_left_alone(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
