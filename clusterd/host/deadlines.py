@@ -3,20 +3,25 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shlex
 import socket
 import subprocess
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
+from pathlib import Path
 from typing import Any, TypeVar
 
-from clusterd.control.client_errors import ClientError, OutcomeUnknown, Timeout
+from clusterd.control.client_errors import ClientError, Failed, OutcomeUnknown, Timeout
+from clusterd.host.waiting import wait_until
 
 PROGRAM_TIMEOUT = 60.0
 """Seconds for a program that usually ends at once."""
 NAME_TIMEOUT = 20.0
 """Seconds to resolve a name. This is enough for the last of three name servers."""
+SYSTEMD_SOCKET = Path("/run/systemd/private")
+"""The socket through which root's systemctl reaches systemd, which creates it anew when it executes itself again."""
 
 _QUERIES = ("cat", "show", "is-active", "is-enabled")
 # Seconds for the jobs of systemd, which has shorter limits of its own. A guest may take an hour to shut down.
@@ -95,8 +100,40 @@ def full_name(name: str = "") -> str:
 def systemctl(*words: str) -> subprocess.CompletedProcess[str]:
     """Run systemctl, and return its exit status and output, with `stderr` as one line.
 
+    After an update of a library, needrestart and the package of libc make systemd execute itself again. Meanwhile every
+    call fails, also one that only waits for its job. Such a call is repeated when systemd is back.
+
     Raises the same errors as `run_command`.
     """
+    while True:
+        before = _identify_systemd()
+        done = _call_systemctl(*words)
+        if done.returncode == 0 or before is None or not _wait_for_systemd() or _identify_systemd() == before:
+            return done
+
+
+def require_systemctl(*words: str) -> str:
+    """Run systemctl like `systemctl`, and return its output. Also raises Failed, unless the exit status is 0."""
+    done = systemctl(*words)
+    if done.returncode:
+        raise Failed(f"`systemctl {shlex.join(words)}` failed: {done.stderr}", "see `journalctl -e` for the cause")
+    return done.stdout
+
+
+def _identify_systemd() -> int | None:
+    """Return a number that changes when systemd executes itself again, or None if this user cannot use its socket."""
+    with contextlib.suppress(OSError):
+        if os.access(SYSTEMD_SOCKET, os.W_OK):
+            return SYSTEMD_SOCKET.stat().st_ctime_ns
+    return None
+
+
+def _wait_for_systemd() -> bool:
+    """Wait until systemd responds. Return False if it does not within PROGRAM_TIMEOUT."""
+    return bool(wait_until(lambda: _call_systemctl("show", "--property=Version").returncode == 0, PROGRAM_TIMEOUT, 0.1))
+
+
+def _call_systemctl(*words: str) -> subprocess.CompletedProcess[str]:
     timeout = _JOB_TIMEOUTS.get(words[0], PROGRAM_TIMEOUT)
     done = run_command(["systemctl", *words], changes=words[0] not in _QUERIES, timeout=timeout)
     done.stderr = " ".join(done.stderr.split())

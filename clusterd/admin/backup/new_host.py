@@ -218,6 +218,7 @@ def restore_host(paths: NodePaths, swap: FileSwap, backup: Backup, host: NewHost
             service.stop(paths)
             if swap.restore() and was_running:
                 service.start(paths)
+            service.release_unused_mount_point(paths)
 
     done = guard.clean_up_if_killed(roll_back)
     try:

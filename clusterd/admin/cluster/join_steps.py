@@ -405,6 +405,7 @@ class JoinAttempt:
             service.stop(self._paths)
             if self._swap.restore() and was_running:
                 service.start(self._paths)
+            service.release_unused_mount_point(self._paths)
 
     def _cancel_admission(self) -> bool | None:
         """Ask the cluster to cancel this host's admission, and return whether the host is a member afterwards.

@@ -141,9 +141,11 @@ def forbid_start(*stopped: Program) -> None:
 
 
 def allow_start(*stopped: Program) -> None:
-    """Unmask the units that `forbid_start` masked."""
+    """Unmask the units that `forbid_start` masked. Raises Failed."""
     if service.has_systemd():
-        service.systemctl("unmask", *(f"{program.unit}.service" for program in stopped))
+        done = service.systemctl("unmask", *(f"{program.unit}.service" for program in stopped))
+        if done.returncode:
+            raise Failed(f"systemd could not unmask {stopped[0].unit}: {done.stderr.strip()}")
 
 
 def run(*command: str) -> str:

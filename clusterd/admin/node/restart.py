@@ -12,7 +12,7 @@ from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING
 
 from cfs.tree.locks import LOCK_DIRECTORY, LOCK_TIMEOUT
-from clusterd.admin.processes import service
+from clusterd.admin.processes import outcomes, service
 from clusterd.admin.shared.active_config import load_active_config
 from clusterd.client import Client, ClientError, Conflict, Failed, LimitExceeded, NoQuorum, Timeout
 from clusterd.health.may_fail import describe_obstacle
@@ -45,6 +45,7 @@ def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> Dae
     timeout: the maximum wait in seconds, or None for no limit.
     Raises Timeout if the wait takes longer.
     Raises Conflict if the node would be fenced, or would be unable to start again.
+    Raises Failed if a service does not come back, or if the node no longer accepts writes.
     """
     with ExitStack() as held:
         _check_dlm(client)
@@ -52,13 +53,15 @@ def restart_node(client: Client, paths: NodePaths, timeout: float | None) -> Dae
         locked = _wait_for_turn(client, held, Deadline(timeout))
         _check_dlm(client)  # the wait may have taken hours
         _check_disk(client, paths)
+        running = outcomes.list_running(paths)
         service.restart_mount(paths)  # first, so that the new version keeps writers waiting
         for planned_restart in extensions.load_all("restarts").values():
             held.enter_context(planned_restart(client, paths))
         started = service.restart(paths)
         text = f"clusterd was restarted, pid {started.pid}"
         if locked and not wait_until(lambda: _is_writable(client), RETURN_TIMEOUT, _INTERVAL / 5):
-            text += f", but accepts no writes after {RETURN_TIMEOUT:.0f} s: run clusterctl status"
+            raise Failed(f"{text}, but accepts no writes after {RETURN_TIMEOUT:.0f} s", "run clusterctl status")
+    outcomes.check_restarted(paths, running)
     return {"pid": started.pid, "systemd": started.systemd, "changed": [text]}
 
 

@@ -17,13 +17,13 @@ from pathlib import Path
 
 import clusterd
 from clusterd.admin.processes import replaced_units, update_tools
-from clusterd.admin.processes.service import has_systemd, systemctl
+from clusterd.admin.processes.service import has_systemd
 from clusterd.admin.shared.report import ReportStep
 from clusterd.auth.credentials import WEB_USER
 from clusterd.client import Failed, UsageError
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.host import extensions
-from clusterd.host.deadlines import run_command
+from clusterd.host.deadlines import require_systemctl, run_command
 from clusterd.state.node_paths import DEFAULT_CONFIG, DEFAULT_STATE, USER, node_paths, require_root
 
 _OWN_PROGRAMS = ("clusterctl", "clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall", "pvecm")
@@ -102,17 +102,18 @@ def install(
     if replaced_units.PROGRAM in programs and (units := replaced_units.replace_units()):
         report(f"replaced the systemd units {' and '.join(units)}")
     if has_systemd():
-        systemctl("daemon-reload")
+        require_systemctl("daemon-reload")
         report("installed the systemd units; they start once this host is in a cluster")
     else:  # this may be an image under construction, whose systemd will find the units
         report("installed the systemd units; if this host boots without systemd, run clusterctl start after each boot")
 
 
 def uninstall(target: InstallTarget, report: ReportStep) -> None:
-    """Remove what `install` created, except users, configuration and data. Raises Denied and OSError."""
+    """Remove what `install` created, except users, configuration and data. Raises Denied, Failed, OSError."""
     require_root()
     if not target.staging and shutil.which("systemctl"):  # also works where systemd is not running
-        systemctl("disable", *(unit.name for unit in _units()))
+        if installed := [unit.name for unit in _units() if (replaced_units.FOLDER / unit.name).exists()]:
+            require_systemctl("disable", *installed)
         replaced_units.restore_units()
     for name in _ALL_PROGRAMS:
         link = target.at(target.prefix / "bin" / name)
@@ -126,7 +127,7 @@ def uninstall(target: InstallTarget, report: ReportStep) -> None:
         if page.stem in _ALL_PROGRAMS:
             page.unlink()
     if not target.staging and has_systemd():
-        systemctl("daemon-reload")
+        require_systemctl("daemon-reload")
     report("removed commands, systemd units, manual pages, completion, and files for monitoring and updates")
 
 

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 import clusterd
-from clusterd.host.deadlines import systemctl
+from clusterd.host.deadlines import require_systemctl, systemctl
 from clusterd.state.node_paths import DEFAULT_CONFIG
 
 UNITS = ("corosync.service", "pve-cluster.service")
@@ -41,7 +41,7 @@ def replace_units() -> list[str]:
     """Stop the systemd units of corosync and pmxcfs, and write clusterd's replacements for them.
 
     Return the names of the units that changed. If this host is not in a clusterd cluster, a unit is left alone if its
-    program is already configured. Raises OSError.
+    program is already configured. Raises Failed and OSError.
     """
     changed = []
     for name in UNITS:
@@ -51,7 +51,7 @@ def replace_units() -> list[str]:
             if path.read_text() == text:
                 continue
         elif DEFAULT_CONFIG.exists():
-            _systemctl("stop", name)
+            _stop(name)
         elif _IN_USE[name].exists():
             continue
         write_file(path, text)
@@ -70,20 +70,24 @@ def write_file(path: Path, text: str, mode: int = 0o644) -> None:
 
 
 def start_enabled() -> None:
-    """Start each replaced unit that its package, pcs or an administrator has enabled."""
-    for name in replaced_units():
-        if _systemctl("is-enabled", name) == 0:
-            _systemctl("start", name)
+    """Start each replaced unit that its package, pcs or an administrator has enabled.
+
+    The cluster works without them, so a failure is no error here. `clusterctl doctor` reports it.
+    """
+    for name in replaced_units() if _has_systemd() else ():
+        if systemctl("is-enabled", name).returncode == 0:
+            systemctl("start", name)
 
 
 def restore_units() -> list[str]:
     """Stop and remove clusterd's replacement units, so that the original corosync and pmxcfs units apply again.
 
-    Return the names of the removed units. The original units are not started, but remain enabled. Raises OSError.
+    Return the names of the removed units. The original units are not started, but remain enabled.
+    Raises Failed and OSError.
     """
     removed = replaced_units()
     for name in removed:
-        _systemctl("stop", name)
+        _stop(name)
         (FOLDER / name).unlink()
     _reload(removed)
     return removed
@@ -103,12 +107,15 @@ def _is_ours(path: Path) -> bool:
 
 def _reload(changed: list[str]) -> None:
     """Run `systemctl daemon-reload` if any units have changed."""
-    if changed:
-        _systemctl("daemon-reload")
+    if changed and _has_systemd():
+        require_systemctl("daemon-reload")
 
 
-def _systemctl(*words: str) -> int:
-    """Run systemctl and return its exit status. Without a running systemd, do nothing."""
-    if not Path("/run/systemd/system").is_dir():  # such as in an image under construction
-        return 1
-    return systemctl(*words).returncode
+def _stop(name: str) -> None:
+    """Stop a unit, if systemd knows it. Raises Failed."""
+    if _has_systemd() and require_systemctl("show", "--value", "--property=LoadState", name).strip() != "not-found":
+        require_systemctl("stop", name)
+
+
+def _has_systemd() -> bool:
+    return Path("/run/systemd/system").is_dir()  # not in an image under construction

@@ -18,8 +18,9 @@ from clusterd.auth.credentials import WEB_USER, peer_of
 from clusterd.client import Client, ClientError, Failed, NoDaemon
 from clusterd.control import sockets
 from clusterd.host import proxmox
-from clusterd.host.deadlines import call_within
+from clusterd.host.deadlines import call_within, require_systemctl
 from clusterd.host.deadlines import systemctl as systemctl
+from clusterd.host.mount_table import DEFAULT_MOUNT
 from clusterd.host.process_stat import read_stat
 from clusterd.host.program import module_command
 from clusterd.host.systemd import RESTART_SIGNAL
@@ -28,7 +29,9 @@ from clusterd.state.node_paths import NodePaths
 from clusterd.text import printable
 
 UNITS = ("clusterd", "clusterd-mount", "clusterd-web", "clusterd-firewall")
-MOUNT = Path("/etc/pve")
+MOUNT = DEFAULT_MOUNT
+NOT_STARTABLE = ("not-found", "masked")
+"""The load states of units that are not installed, or that the administrator has forbidden."""
 START_TIMEOUT = 30.0
 """Seconds within which a started daemon must reply on its socket."""
 COMPANIONS_TIMEOUT = 10.0
@@ -59,7 +62,7 @@ class Started:
 
 
 def uses_systemd(paths: NodePaths) -> bool:
-    """Return True if systemd manages this node's daemon."""
+    """Return True if systemd manages this node's daemon. Raises Failed if systemd does not respond."""
     return paths.is_default and os.geteuid() == 0 and has_systemd() and _has_unit("clusterd")
 
 
@@ -81,7 +84,7 @@ def start(paths: NodePaths) -> Started:
         done = systemctl("enable", "--now", "clusterd.service")
         if done.returncode:
             raise find_unit_failure(paths) or Failed(f"systemd could not start clusterd: {done.stderr}", _READ_LOG)
-        # The cluster works without the other processes, and systemd restarts them if they fail.
+        # The cluster works without the other processes, and systemd restarts them if they fail (see outcomes.py).
         _run_jobs(UNITS[1:], "enable", "--now")
         replaced_units.start_enabled()
         return Started(True, _wait_for_reply(paths, lambda: None))
@@ -113,7 +116,10 @@ def _find_link(paths: NodePaths) -> Failed | None:
 
 
 def restart_mount(paths: NodePaths) -> None:
-    """Replace a running clusterd-mount with the installed version, which continues its mount. Raises Failed."""
+    """Replace a running clusterd-mount with the installed version, which continues its mount. Raises Failed.
+
+    Only `outcomes.check_restarted` tells whether that has worked.
+    """
     if uses_systemd(paths):
         _run_jobs(UNITS[1:2], "try-restart")
     elif not detached.send_if_handled(paths, "clusterd-mount", signal.SIGHUP):
@@ -123,7 +129,7 @@ def restart_mount(paths: NodePaths) -> None:
 def restart(paths: NodePaths) -> Started:
     """Restart the node's running processes except the mount, and wait until the daemon replies.
 
-    Raises Denied and Failed.
+    Raises Denied, and Failed if the daemon does not come back. For the others, call `outcomes.check_restarted`.
     """
     if not uses_systemd(paths):
         detached.stop_process(paths, "clusterd-web")
@@ -144,16 +150,15 @@ def _run_jobs(units: tuple[str, ...], *command: str) -> None:
     """Run a systemctl command on those of these services that exist, then wait up to COMPANIONS_TIMEOUT for the mount.
 
     The wait is limited because the mount needs a readable tree. The tree may not become readable until the operator
-    runs another command.
+    runs another command. One service's failure must not hold up the others, so it is left to outcomes.py.
     """
     mount = "clusterd-mount.service"
-    if "clusterd-mount" in units:
+    startable = [f"{unit}.service" for unit in units if _unit_property("LoadState", unit) not in NOT_STARTABLE]
+    if mount in startable:
         systemctl(*command, "--no-block", mount)
-    if others := [f"{unit}.service" for unit in units if unit != "clusterd-mount" and _has_unit(unit)]:
+    if others := [unit for unit in startable if unit != mount]:
         systemctl(*command, *others)
-    wait_until(
-        lambda: not systemctl("show", "--value", "--property=Job", mount).stdout.strip(), COMPANIONS_TIMEOUT, 0.05
-    )
+    wait_until(lambda: not _unit_property("Job", "clusterd-mount"), COMPANIONS_TIMEOUT, 0.05)
 
 
 def _start_daemon(paths: NodePaths) -> int:
@@ -234,14 +239,20 @@ def stop(paths: NodePaths, for_good: bool = False) -> None:
         mount_point.release(MOUNT)
 
 
+def release_unused_mount_point(paths: NodePaths) -> None:
+    """Make MOUNT an ordinary directory if a rollback has left this host without a cluster."""
+    if paths.is_default and not paths.config.exists():
+        mount_point.release(MOUNT)
+
+
 def stop_guests(paths: NodePaths) -> None:
     """Shut down this host's virtual machines.
 
-    clusterd-guests is stopped first, because it would otherwise restart some of them.
+    clusterd-guests is stopped first, because it would otherwise restart some of them. Raises Failed.
     """
     if uses_systemd(paths) and _has_unit("clusterd-guests"):
         for unit in ("clusterd-guests", "clusterd-guest@*", "clusterd-guests-guard"):
-            systemctl("stop", f"{unit}.service")
+            require_systemctl("stop", f"{unit}.service")
 
 
 def _stop(paths: NodePaths, for_good: bool) -> None:
@@ -249,7 +260,7 @@ def _stop(paths: NodePaths, for_good: bool) -> None:
         if for_good:
             replaced_units.restore_units()
         elif replaced := replaced_units.replaced_units():
-            systemctl("stop", *replaced)  # first the programs that use them, such as Pacemaker
+            require_systemctl("stop", *replaced)  # first the programs that use them, such as Pacemaker
         units = [f"{unit}.service" for unit in reversed(UNITS) if _has_unit(unit)]
         pid = _unit_pid()
         done = systemctl(*(("disable", "--now") if for_good else ("stop",)), *units)
@@ -339,8 +350,12 @@ def _unit_pid() -> int | None:
     return (int(found) if found.isdecimal() else 0) or None
 
 
-def _unit_property(name: str) -> str:
-    return systemctl("show", f"--property={name}", "--value", "clusterd.service").stdout.strip()
+def _unit_property(name: str, unit: str = "clusterd") -> str:
+    """Return a property of a service. Raises Failed, because no answer must not be mistaken for an empty one."""
+    done = systemctl("show", f"--property={name}", "--value", f"{unit}.service")
+    if done.returncode:
+        raise Failed(f"systemd did not report the state of {unit}: {done.stderr}", "run systemctl status")
+    return done.stdout.strip()
 
 
 def _wait_for_reply(paths: NodePaths, read_exit: Callable[[], str | None]) -> int:
@@ -387,4 +402,4 @@ def _check_web_port(paths: NodePaths) -> str | None:
 
 
 def _has_unit(unit: str) -> bool:
-    return systemctl("cat", f"{unit}.service").returncode == 0
+    return _unit_property("LoadState", unit) != "not-found"

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired
 
-from clusterd.admin.processes import first_upgrade, install, service
+from clusterd.admin.processes import first_upgrade, install, outcomes, service
 from clusterd.admin.processes.install import InstallTarget
 from clusterd.admin.shared import this_node
 from clusterd.admin.shared.report import Changes, Recorder, Report
@@ -95,6 +95,8 @@ def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *,
     for obstacle in service.find_obstacles(paths):
         recorder.warn(obstacle)
     started = service.start(paths)
+    for failure in outcomes.find_start_failures(paths):
+        recorder.warn(failure)
     changed = [] if was_running else [f"clusterd was started, pid {started.pid}"]
     return {"pid": started.pid, "systemd": started.systemd, "changed": changed, "warnings": recorder.warnings}
 

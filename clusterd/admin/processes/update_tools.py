@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from clusterd.admin.processes.service import UNITS
+from clusterd.admin.processes.outcomes import RESTARTED
 
 HOOKS = Path("/etc/needrestart/restart.d")
 """needrestart runs a program in this directory instead of restarting the service with the same name."""
@@ -42,7 +42,7 @@ def list_files(programs: Path) -> Iterator[tuple[Path, str]]:
     programs: the directory with the commands.
     """
     yield Path("/etc/needrestart/conf.d/clusterd.conf"), _NEEDRESTART.replace("@PROGRAMS@", str(programs))
-    for unit in (*UNITS, "clusterd-guests"):
+    for unit in RESTARTED:
         yield HOOKS / f"{unit}.service", _HOOK.replace("@PROGRAMS@", str(programs))
     if Path("/etc/apt").is_dir():
         yield Path("/etc/apt/apt.conf.d/90clusterd"), _APT

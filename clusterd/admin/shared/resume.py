@@ -42,3 +42,4 @@ def _resolve(paths: NodePaths, swap: FileSwap) -> None:
     service.stop(paths)
     if swap.restore():
         service.start(paths)
+    service.release_unused_mount_point(paths)

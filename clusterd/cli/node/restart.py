@@ -20,7 +20,7 @@ def restart(ui: Terminal, wait: float | None) -> None:
     after the other, and only while the remaining nodes keep quorum. If a missing
     node makes that impossible, the command waits for it: with `--wait never`,
     without a limit, as the Debian package does after an upgrade. While DLM runs
-    on this node, it exits with 6.
+    on this node, it exits with 6. If a service does not come back, it exits with 1.
     """
     from clusterd.admin.node.restart import restart_node
     from clusterd.cli.processes.this_host import checked_paths

@@ -156,7 +156,7 @@ def list_pids(host: NamespaceHost) -> set[str]:
 
 
 def is_mounted(host: NamespaceHost) -> bool:
-    return " /etc/pve " in host.run("cat", "/proc/self/mountinfo").stdout
+    return " /etc/pve fuse.clusterd " in host.run("cat", "/proc/mounts").stdout
 
 
 @contextmanager
@@ -255,6 +255,50 @@ def test_the_upgrade_from_the_previous_version(package: Path, tmp_path: Path) ->
                 wait_mounted(host)
 
 
+@pytest.mark.needs("needrestart")
+def test_one_run_of_needrestart_is_enough_after_a_new_libc(package: Path, tmp_path: Path) -> None:  # noqa: F811
+    """needrestart then also makes systemd execute itself again, during which every call of systemctl fails.
+
+    Here, that happens just before the first call of each kind. A generator keeps systemd away until the call has ended.
+    """
+    library = "/usr/local/lib/libupdated.so"
+    with ExitStack() as running:
+        (host,) = Installed(running, package, tmp_path, 1).nodes
+        host.run_line(f"cp /usr/lib/*/libz.so.1 {library}; echo {library} > /etc/ld.so.preload")
+        host.run_line("systemctl daemon-reexec; systemctl enable --now clusterd-guests")
+        host.run("systemctl", "restart", *UNITS)
+        host.run_line(f"cp {library} {library}.new; mv {library}.new {library}")
+        host.run("mkdir", "-p", "/run/systemd/system-generators", "/run/calls")
+        for path, text in (
+            ("/run/systemd/system-generators/slow", _GENERATOR),
+            ("/usr/local/bin/systemctl", _SYSTEMCTL),
+        ):
+            host.run("sh", "-c", f"cat > {path}; chmod 755 {path}", stdin=text)
+        assert "NEEDRESTART-SVC: clusterd-mount.service" in host.run("needrestart", "-b", "-l").stdout
+        host.run("needrestart", "-l", "-r", "a")
+        state = "/bin/systemctl", "show", "--value", "--property=ActiveState", "clusterd-restart"
+        wait_until(lambda: host.run(*state, check=False).stdout == "inactive\n", timeout=120)
+        assert "clusterd" not in host.run("needrestart", "-b", "-l").stdout
+        assert "0" not in [read_property(host, unit) for unit in (*UNITS, "clusterd-guests")]
+        assert {"try-restart", "restart"} <= set(host.run("ls", "/run/calls").stdout.split())
+        wait_until(lambda: "clusterd was restarted" in host.run("journalctl", "--unit=clusterd-restart").stdout)
+
+
+_GENERATOR = """#!/bin/sh
+[ ! -e /run/hold ] || touch /run/away
+while [ -e /run/hold ]; do sleep 0.05; done
+"""
+_SYSTEMCTL = """#!/bin/sh
+if grep -q clusterd-restart /proc/self/cgroup && mkdir "/run/calls/$1" 2>/dev/null; then
+    touch /run/hold
+    until [ -e /run/away ]; do kill -TERM 1; sleep 0.1; done
+    trap 'rm /run/hold /run/away' EXIT
+fi
+/bin/systemctl "$@"
+"""
+"""SIGTERM makes systemd execute itself again."""
+
+
 @pytest.fixture(scope="module")
 def host(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NamespaceHost]:  # noqa: F811
     with ExitStack() as running:
@@ -270,8 +314,8 @@ def override(host: NamespaceHost) -> Iterator[None]:
     wait_mounted(host)
 
 
-def change_unit(host: NamespaceHost, setting: str) -> None:
-    folder = f"/run/systemd/system/{MOUNT}.service.d"
+def change_unit(host: NamespaceHost, setting: str, unit: str = MOUNT) -> None:
+    folder = f"/run/systemd/system/{unit}.service.d"
     host.run("sh", "-c", f"mkdir {folder}; cat > {folder}/test.conf", stdin=f"[Service]\n{setting}\n")
     host.run("systemctl", "daemon-reload")
 
@@ -323,6 +367,8 @@ def test_no_call_hangs_if_the_next_process(host: NamespaceHost, override: None, 
         host.run_line("umount --no-canonicalize --force --lazy /etc/pve")  # otherwise, the host could not be stopped
         raise
     wait_until(lambda: not is_mounted(host) or host.run("ls", "/etc/pve", check=False).returncode == 0)
+    wait_until(lambda: "Wait for the restart" not in host.run("systemctl", "--type=scope").stdout, timeout=60)
+    assert " /etc/pve fuse.clusterd-stopped " in host.run("cat", "/proc/mounts").stdout
 
 
 GUEST = "clusterd-guest@101", GUARD
@@ -361,6 +407,21 @@ def test_needrestart_spares_guests_and_restarts_through_the_lock(host: Namespace
     assert len(list_pids(host) - before) == len(before)
     assert [read_property(host, unit) for unit in GUEST] == guests and "0" not in guests
     assert "clusterd" not in host.run("needrestart", "-b", "-l").stdout
+
+
+@pytest.mark.parametrize("unit", [MOUNT, "clusterd-web", "clusterd-guests"])
+def test_a_restart_names_the_service_that_has_failed(host: NamespaceHost, unit: str) -> None:
+    host.run("systemctl", "start", unit)
+    change_unit(host, "ExecStart=\nExecStart=/bin/false", unit)
+    try:
+        done = host.run(CTL, "node", "restart", check=False, timeout=180)
+        started = host.run(CTL, "start")
+    finally:
+        host.run_line(f"rm -r /run/systemd/system/{unit}.service.d; systemctl daemon-reload; systemctl restart {unit}")
+    assert done.returncode == 1
+    assert f"{unit} is not running" in done.stderr and f"journalctl -u {unit}" in done.stderr
+    assert f"{unit} has failed" in started.stdout or unit not in UNITS
+    wait_mounted(host)
 
 
 def test_unattended_upgrades_do_not_reboot(host: NamespaceHost) -> None:

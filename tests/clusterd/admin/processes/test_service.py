@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from typing import cast
 
 import pytest
 
@@ -87,10 +88,29 @@ def test_mount_that_waits_for_the_tree_does_not_hold_up_the_command(
 
     monkeypatch.setattr(service, "systemctl", systemctl)
     monkeypatch.setattr(service, "uses_systemd", lambda _: True)
-    monkeypatch.setattr(service, "_has_unit", lambda _: True)
     monkeypatch.setattr(service, "_wait_for_reply", lambda *_: 1)
     monkeypatch.setattr(service, "replaced_units", SimpleNamespace(is_wanted=bool, start_enabled=bool))
     monkeypatch.setattr(service, "COMPANIONS_TIMEOUT", 0.01)
     action(NodePaths(tmp_path / "corosync.conf", tmp_path, str(tmp_path / "socket")))
     jobs = [words for words in calls if "clusterd-mount.service" in words and words[0] != "show"]
     assert jobs and all("--no-block" in words for words in jobs)
+
+
+@pytest.mark.parametrize("has_cluster", [False, True])
+def test_a_rollback_releases_the_mount_point_of_a_host_without_a_cluster(
+    has_cluster: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    released: list[Path] = []
+    config = tmp_path if has_cluster else tmp_path / "missing"
+    monkeypatch.setattr(service.mount_point, "release", released.append)
+    service.release_unused_mount_point(cast(NodePaths, SimpleNamespace(is_default=True, config=config)))
+    assert released == ([] if has_cluster else [service.MOUNT])
+
+
+def test_a_silent_systemd_is_not_mistaken_for_a_missing_unit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A restart would otherwise kill the daemon, and try to start it outside of systemd."""
+    monkeypatch.setattr(service, "systemctl", lambda *words: subprocess.CompletedProcess(words, 1, "", "no bus"))
+    monkeypatch.setattr(service, "has_systemd", lambda: True)
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    with pytest.raises(Failed, match="no bus"):
+        service.uses_systemd(NodePaths())

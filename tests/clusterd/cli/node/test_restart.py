@@ -89,6 +89,7 @@ def restarts(monkeypatch: pytest.MonkeyPatch) -> list[object]:
     monkeypatch.setattr(restart, "_wait_for_turn", lambda *_: False)
     monkeypatch.setattr(extensions, "load_all", lambda _: {})
     monkeypatch.setattr(service, "restart_mount", lambda _: None)
+    monkeypatch.setattr(service, "uses_systemd", lambda _: False)
     monkeypatch.setattr(service, "restart", lambda place: done.append(place) or service.Started(True, 1))
     return done
 
@@ -192,6 +193,7 @@ def turns(monkeypatch: pytest.MonkeyPatch) -> Turns:
     monkeypatch.setattr(disk_probe, "time_writes", lambda *_: [0.0])
     monkeypatch.setattr(extensions, "load_all", lambda _: {"guests": lambda *_: made._context("mark")})
     monkeypatch.setattr(service, "restart_mount", lambda _: None)
+    monkeypatch.setattr(service, "uses_systemd", lambda _: False)
     monkeypatch.setattr(service, "restart", made.restart_daemon)
     return made
 
@@ -226,6 +228,13 @@ def test_a_node_without_quorum_restarts_without_the_lock(turns: Turns, monkeypat
 def test_the_lock_of_an_interrupted_restart_is_taken_anew(turns: Turns) -> None:
     turns.holder = 1
     assert turns.restart()[:4] == ["unlock", "lock", "mark", "daemon"]
+
+
+def test_a_node_that_accepts_no_writes_afterwards_is_an_error(turns: Turns, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(restart, "RETURN_TIMEOUT", 0.0)
+    with pytest.raises(Failed, match="accepts no writes"):
+        turns.restart()
+    assert turns.steps[-1] == "unlock"
 
 
 def test_a_full_tree_does_not_prevent_a_restart(turns: Turns, monkeypatch: pytest.MonkeyPatch) -> None:
