@@ -74,6 +74,8 @@ class Handle:
                 store would get incomplete content, or content for which the program has received an error.
     detached:   True if the file is in the store but missing from the mirror. Further writes fail.
     redirected: True if a shell has opened the file for writing, as for `command > file`.
+    overtaken:  True if another program has replaced the file while this handle's truncation was pending. A write
+                through this handle then replaces it again, but closing the handle does not empty it.
     committing: True while a commit is in progress.
     waiting:    calls to resume after the commit.
     """
@@ -90,6 +92,7 @@ class Handle:
     failed: int = 0
     detached: bool = False
     redirected: bool = False
+    overtaken: bool = False
     committing: bool = False
     waiting: deque[Callable[[], None]] = field(default_factory=deque)
 
@@ -282,6 +285,7 @@ class Handles:
         elif handle.committing:
             handle.waiting.append(lambda: self.write(handle, offset, data, thread, then))
         else:
+            self._take_over_truncation(handle, buffer)
             end = (len(buffer.content) if buffer.append else offset) + len(data)
             problem = self._check_growth(handle, buffer, end)
             if not problem and handle.redirected and not self._has_room(handle, end):
@@ -292,6 +296,27 @@ class Handles:
                 if process not in handle.processes:
                     handle.processes = [handle.processes[0], *handle.processes[1:][-_WRITERS:], process]
             then(problem)
+
+    def _take_over_truncation(self, handle: Handle, buffer: WriteBuffer) -> None:
+        """Before the first write, take over the pending truncation of other redirections to the same file.
+
+        On a disk, that truncation has happened at `open`. Here it would happen at their `close`, and erase this write,
+        as in `command > file 2> file`.
+        """
+        if handle.overtaken:
+            handle.overtaken = False
+            buffer.truncate()
+        if buffer.written or handle.failed or not (buffer.replaces_all or buffer.append or handle.redirected):
+            return
+        for other in self._open.values():
+            pending = other.buffer
+            if pending is None or not other.redirected or other is handle or other.node.path != handle.node.path:
+                continue
+            is_unused = not (pending.written or other.committing or other.failed or other.node.removed)
+            if pending.replaces_all and is_unused:
+                buffer.truncate()
+                pending.mark_committed()
+                other.overtaken = other.processes[0] != handle.processes[0]  # one command's descriptors share the file
 
     def resize(self, handle: Handle, size: int, then: Then) -> None:
         """Change the size of the file, as ftruncate(2) does."""

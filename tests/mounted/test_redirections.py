@@ -29,6 +29,9 @@ WAYS = (
     f"(echo {TEXT}) > $1",
     f"exec 3> $1; echo {TEXT} >&3",
     f"exec > $1; echo {TEXT}",
+    f"/bin/echo {TEXT} > $1 2> $1",
+    f"echo {TEXT} | cp /dev/stdin /dev/stdout > $1",
+    f"exec 3> $1; echo {TEXT} >> $1",
 )
 COMMANDS = [(shell, way) for shell in SHELLS for way in WAYS]
 

@@ -9,9 +9,10 @@ import pytest
 from clusterd import paths
 from clusterd.mount.whole_files import must_stay_whole
 from quorum.device import credentials
+from tests.cfs.building import put
 from tests.clusterd.mount.daemon import Store
 from tests.clusterd.mount.test_drafts import set_quorum
-from tests.clusterd.mount.test_filesystem import ME, begun, refused
+from tests.clusterd.mount.test_filesystem import ME, OTHER, begun, refused
 
 NEW = os.O_CREAT | os.O_TRUNC | os.O_WRONLY
 
@@ -54,6 +55,32 @@ def test_the_write_of_a_shell_waits_while_the_mount_is_handed_over(store: Store)
     mount.system.resume()
     mount.pump()
     assert (ends, store.files()["file"]) == ([3], b"new")
+
+
+@pytest.mark.parametrize("name", ["file", "storage.cfg"])
+@pytest.mark.parametrize("flags", [NEW, os.O_WRONLY | os.O_APPEND], ids=["truncating", "appending"])
+def test_an_unused_redirection_does_not_empty_what_another_one_has_written(store: Store, name: str, flags: int) -> None:
+    """As in `command > file 2> file`, or `curl -o /dev/stdout > file`."""
+    store.done(put(name, b"old"))
+    mount = store.mount()
+    mount.shells = {ME}
+    unused = mount.run(ME, mount.open(ME, name, NEW))
+    used = mount.run(OTHER, mount.open(OTHER, name, flags))
+    mount.run(OTHER, mount.write(used, b"new"))
+    mount.run(OTHER, mount.close(OTHER, used))
+    mount.run(ME, mount.close(ME, unused))
+    assert store.files()[name] == b"new"
+
+
+@pytest.mark.parametrize(("second", "stored"), [(OTHER, b"b"), (ME, b"baa")], ids=["two shells", "one shell"])
+def test_two_redirections_to_one_file_mix_only_within_one_shell(store: Store, second: int, stored: bytes) -> None:
+    mount = store.mount()
+    mount.shells = {ME, OTHER}
+    one = mount.run(ME, mount.open(ME, "file", NEW))
+    other = mount.run(second, mount.open(second, "file", NEW))
+    mount.run(ME, mount.write(one, b"aaa"))
+    mount.run(second, mount.write(other, b"b"))
+    assert store.files()["file"] == stored
 
 
 def test_all_files_that_clusterd_names_stay_whole() -> None:
