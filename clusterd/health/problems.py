@@ -231,7 +231,7 @@ def slow_network_problem(status: Status, shortfall: Shortfall | None) -> Problem
     make = warning if status["quorum"]["quorate"] else error
     if shortfall is not None:
         steps = f"{shortfall.remedy}, raise config_version by one, and run `clusterctl node restart`"
-        fix = f"Make the same change in {CONFIG_FILE} on every node: {steps}"
+        fix = f"On every node, run `clusterctl config rewrite`, then make the same change in {CONFIG_FILE}: {steps}"
         return make("quorum", None, str(shortfall), fix, code="network_too_slow")
     if any(node.get("too_slow") for node in status["nodes"]):
         text = "the network is slower than its timeouts, so the cluster is raising them"

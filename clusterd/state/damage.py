@@ -139,7 +139,9 @@ def find_damage(files: NodeFiles) -> list[Damage]:
     key, identity = key_paths(files, config)
     state = _StateDirectory(files.state, _intact_identity(identity, config))
     keyring = state.read(key_files.NAME)
-    found += _check_key(key, keyring and key_files.current_secret(strip_checksum(keyring)), config)
+    # An outdated corosync.conf beside another private key shows that the whole directory is an old copy.
+    is_old_copy = read_file(files.config) != config.text and _has_other_key(identity, config)
+    found += _check_key(key, keyring and key_files.current_secret(strip_checksum(keyring)), config, is_old_copy)
     found += _check_identity(identity, read_spare(files.state / IDENTITY), config)
     return [*found, *state.find_damage(key_files.generation_of(_key_after(key, found)))]
 
@@ -323,9 +325,20 @@ def _looks_damaged(text: bytes, last: bytes, state: Path) -> bool:
     return agreed is None or text not in prepared.decode(strip_checksum(agreed)).texts
 
 
-def _check_key(path: Path, copy: bytes | None, config: ClusterConfig) -> Iterator[Damage]:
-    """Yield a Damage if the cluster key is damaged. A completely different key is assumed to be intentional."""
+def _has_other_key(identity: Path, config: ClusterConfig) -> bool:
+    data = read_file(identity)
+    return data is not None and not _is_listed(data, config)
+
+
+def _check_key(path: Path, copy: bytes | None, config: ClusterConfig, is_old_copy: bool) -> Iterator[Damage]:
+    """Yield a Damage if the cluster key is damaged. A completely different key is assumed to be intentional.
+
+    is_old_copy: True if the file is from before this host got its present keys. Lost hosts may have that key.
+    """
     data = read_file(path)
+    if is_old_copy and copy and data != copy:
+        yield Damage(path, f"{path} is outdated", copy, "the keyring", manual=False)
+        return
     usable = data is not None and authkey.MIN_KEY <= len(data) <= authkey.MAX_KEY
     if usable and not (data and copy and is_damaged_copy(data, copy)):
         return

@@ -123,6 +123,7 @@ def _read_state(paths: NodePaths, target: Stack) -> tuple[ClusterConfig | None, 
 
     Raises Conflict if this host cannot switch to the target stack.
     """
+    progress.check_not_undone(paths)
     last, present = progress.read(paths), this_node.cluster_config(paths)
     if present is not None and (last is None or (last.finished and last.target == COROSYNC)):
         text = f"this host is in the cluster {present.cluster_name}, but was not imported"

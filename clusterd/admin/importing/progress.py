@@ -6,7 +6,8 @@ import json
 from dataclasses import asdict, dataclass
 
 from clusterd.admin.importing.lockstep import Stack
-from clusterd.client import Failed
+from clusterd.client import Conflict, Failed
+from clusterd.state import damage, last_config
 from clusterd.state.node_paths import NodePaths
 from transport.io import spare_files
 
@@ -54,6 +55,25 @@ def write(paths: NodePaths, progress: Progress) -> None:
     """Write the changeover's progress durably to disk. Raises OSError."""
     with paths.owner_rights():
         spare_files.write_both(paths.state / NAME, json.dumps(asdict(progress)).encode())
+
+
+def check_not_undone(paths: NodePaths) -> None:
+    """Raise Conflict if the files of an import that was undone have been put back. Raises Failed and OSError.
+
+    With them, clusterd could be quorate beside corosync. A cluster that the host has created or joined since has its
+    own key and state.
+    """
+    last = read(paths)
+    if last is None or last.target != "corosync" or not last.finished:
+        return
+    with paths.owner_rights():
+        if not paths.config.exists() or (paths.state / last_config.NAME).exists():
+            return
+        former_key = spare_files.read_spare(paths.state / damage.IDENTITY)
+        if former_key is None or spare_files.read_file(paths.identity) not in (None, former_key):
+            return
+    text = f"{paths.config} is outdated: its cluster has gone back to corosync"
+    raise Conflict(text, f"nothing was changed; run `rm -f {paths.config} {paths.identity}`")
 
 
 def describe_incomplete(target: Stack) -> str:

@@ -171,4 +171,7 @@ class ToCorosync(HostChangeover):
     def finish(self) -> None:
         if self._needs_device():
             self.report.warn(old_device.confirm_vote(self.report))
+        # Another import may begin with a lower config_version. With a new key, old files are recognized nevertheless.
+        with self.paths.owner_rights():
+            self.paths.identity.unlink(missing_ok=True)
         super().finish()

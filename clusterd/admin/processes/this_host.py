@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired
 
+from clusterd.admin.importing import progress
 from clusterd.admin.processes import first_upgrade, install, outcomes, service
 from clusterd.admin.processes.install import InstallTarget
 from clusterd.admin.shared import this_node
@@ -88,6 +89,8 @@ def start_node(paths: NodePaths, find_node: Callable[[], StoppedNode | None], *,
         paths.make_directories()
     unfinished_join.restore_at_start(paths, recorder)  # roll back a join interrupted by a power failure
     was_running = service.responding_pid(paths) is not None
+    if not was_running:
+        progress.check_not_undone(paths)
     if not was_running and (node := find_node()) is not None and (damaged := node.find_damage()):
         raise Conflict(damaged[0].text, damaged[0].hint())
     if this_node.read_own_config(paths) is None:

@@ -52,7 +52,7 @@ class RewriteConfig(ClusterChange):
     """Replace the node's configuration file with the active configuration."""
 
     def action(self) -> str:
-        return "rewrite the configuration file"
+        return "write the active configuration to corosync.conf"
 
 
 @operation("configure", "owner", cluster.Reloaded, http="PUT /config", ends_sessions=True)

@@ -138,6 +138,31 @@ def test_a_cluster_of_corosync_moves_to_clusterd_and_back(members: list[Namespac
     assert all(is_corosync_whole(host, 3) for host in members)
     assert members[2].run("cat", "/etc/corosync/corosync.conf").stdout == before
     assert members[0].ctl("status", check=False).returncode == 3
+    assert members[0].run("test", "-e", "/etc/clusterd/identity.key", check=False).returncode == 1
+
+
+def test_the_files_of_an_import_that_was_undone_are_not_used_again(members: list[NamespaceHost]) -> None:
+    """The second import begins with a lower version than the saved file has (Q7)."""
+    one = members[0]
+    run_everywhere(members)
+    for votes in ("2", "1"):
+        one.ctl("node", "set", "hp1", "--votes", votes)
+        one.run_line("test -e /var/lib/saved || cp -a /etc/clusterd /var/lib/saved")
+    run_everywhere(members, "--undo")
+
+    one.run_line("cp -a /var/lib/saved/. /etc/clusterd")
+    for command in (("start",), ("import", "--dry-run")):
+        refusal = one.ctl(*command, check=False)
+        assert (refusal.returncode, "rm -f /etc/clusterd/corosync.conf" in refusal.stderr) == (6, True), refusal.stderr
+    one.run_line("rm /etc/clusterd/corosync.conf /etc/clusterd/identity.key")
+
+    run_everywhere(members)
+    key = one.run("sha256sum", "/etc/clusterd/authkey", "/etc/clusterd/identity.key").stdout
+    one.ctl("stop")
+    one.run_line("cp -a /var/lib/saved/. /etc/clusterd; head -c 256 /dev/urandom > /etc/clusterd/authkey")
+    one.ctl("start")
+    assert [node["votes"] for node in json.loads(one.ctl("nodes", "--json").stdout)["nodes"]] == [1, 2, 1]
+    assert one.run("sha256sum", "/etc/clusterd/authkey", "/etc/clusterd/identity.key").stdout == key
 
 
 TREE = {
