@@ -73,7 +73,8 @@ def test_a_host_without_systemd(package: Path, tmp_path: Path, ending: str) -> N
             host.run_line(ending)
             wait_until(lambda: host.run("stat", "--file-system", "/etc/pve", check=False).returncode)
             check_errors(host)
-        wait_until(lambda: "mount_stopped" in host.run(CTL, "status", "--json").stdout, timeout=60)
+        if ending.startswith("kill"):  # the daemon is still running
+            wait_until(lambda: "mount_stopped" in host.run(CTL, "status", "--json").stdout, timeout=60)
         host.run(CTL, "uninstall")
         check_ordinary_directory(host)
 

@@ -38,6 +38,14 @@ def files_in(folder: Path) -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in found}
 
 
+def damage_file(kind: str, path: Path) -> None:
+    """Damage a file. A flipped bit in the nodelist of corosync.conf would make that file look outdated instead (Q7)."""
+    if kind == "flipped" and path.name == CONFIG:
+        flip_bit(path, path.read_bytes().index(b"cluster_name"))
+    else:
+        DAMAGES[kind](path)
+
+
 def folder_of(cluster: Cluster, node: int) -> Path:
     return Path(cluster.lab.node_dir(node))
 
@@ -81,7 +89,7 @@ def test_each_file_is_restored_exactly(original: Path, copy: Callable[[], NodeFi
     for name in (name for name in before if not name.endswith((SPARE, cluster_log_file.NAME))):
         files = copy()
         path = files.config.parent / name
-        DAMAGES[kind](path)
+        damage_file(kind, path)
         damaged = path.read_bytes() if path.exists() else None
         found = damage.find_damage(files)
         assert [(one.path, one.manual, one.loss) for one in found] == [(path, name == CONFIG, "")]
@@ -94,7 +102,7 @@ def test_each_file_is_restored_exactly(original: Path, copy: Callable[[], NodeFi
 def test_a_damaged_spare_stops_nothing(original: Path, copy: Callable[[], NodeFiles], kind: str) -> None:
     for name in (name for name in files_in(original) if name.endswith(SPARE)):
         files = copy()
-        DAMAGES[kind](files.config.parent / name)
+        damage_file(kind, files.config.parent / name)
         assert damage.find_damage(files) == [], name
 
 
@@ -126,7 +134,7 @@ def test_a_record_without_a_copy_needs_a_confirmation(copy: Callable[[], NodeFil
     for name in damage.RECORDS:
         files = copy()
         for suffix in ("", SPARE):
-            DAMAGES[kind](files.state / f"{name}{suffix}")
+            damage_file(kind, files.state / f"{name}{suffix}")
         found = damage.find_damage(files)
         assert [(one.path.name, one.manual, bool(one.loss)) for one in found] == [(name, True, True)]
         damage.repair(files, found, print)
@@ -265,7 +273,7 @@ def test_nodes_return_with_all_that_they_knew(
     for node in victims:
         for name in before[node]:
             if name.endswith(SPARE) == spares:
-                DAMAGES[kind](folder_of(cluster, node) / name)
+                damage_file(kind, folder_of(cluster, node) / name)
     for node in others:
         cluster.start(node)
         cluster.wait_ring(node)
