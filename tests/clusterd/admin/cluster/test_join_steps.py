@@ -146,6 +146,9 @@ class Host:
         self.daemon = None
         self._step("stop")
 
+    def release_unused_mount_point(self, _: NodePaths) -> None:
+        """Do nothing, because this host has no mount."""
+
     def clean_up_if_killed(self, clean_up: Callable[[], object]) -> Callable[[], None]:
         self.guardian = clean_up
         return lambda: setattr(self, "guardian", None)
