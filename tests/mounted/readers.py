@@ -8,6 +8,8 @@ import sys
 from collections.abc import Callable
 from functools import partial
 
+from clusterd.host.kernel import create_memory_file
+
 
 def read_to_end(size: int, file: int) -> bytes:
     return b"".join(iter(partial(os.read, file, size), b""))
@@ -26,7 +28,7 @@ def map_privately(file: int) -> bytes:
 
 def send_file(file: int) -> bytes:
     """Copy with sendfile(2), as BusyBox's cat does. The kernel does not ask for the size then."""
-    with os.fdopen(os.memfd_create("copy"), "w+b") as copy:
+    with os.fdopen(create_memory_file("copy"), "w+b") as copy:
         while os.sendfile(copy.fileno(), file, None, 1 << 20):
             pass
         copy.seek(0)

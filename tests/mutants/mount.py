@@ -26,7 +26,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "reader-changes-its-version",
         "clusterd/mount/nodes.py",
-        "        if not same or (node.readers and node.file.data is not file.data and node.file.data != file.data):\n",
+        "        if not same or (is_read and node.file.data is not file.data and node.file.data != file.data):\n",
         "        if not same:\n",
         "mounts",
         "A changed file keeps its node while it is being read, so the reader gets pages of two versions.",
