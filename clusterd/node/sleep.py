@@ -202,7 +202,8 @@ class Sleep:
 
         That ring would interrupt an earlier change of the configuration, and leave it in doubt.
         """
-        context, replica = self._context, self._context.replica
+        context = self._context
+        replica = context.replica
         voter_set, _ = replica.log.voter_sets(replica.state.index)
         has_votes = voter_set.votes.get(context.me, 0) >= context.active_config.config.votes[context.me]
         return has_votes and not replica.needs_new_ring

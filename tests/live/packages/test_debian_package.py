@@ -162,13 +162,27 @@ def check_removal(host: NamespaceHost) -> None:
     assert "clusterctl leave" in host.run("apt-get", "remove", "--yes", "clusterd").stdout
     assert host.run("pgrep", "-u", "clusterd", check=False).stdout == ""
     host.run("test", "-f", "/etc/clusterd/corosync.conf")
+    assert host.run("findmnt", "/etc/pve", check=False).stdout == ""
+    host.run_line("ls /etc/pve && touch /etc/pve/file && rm /etc/pve/file")  # an ordinary directory
     host.run(*APT, "/srv/2.deb", timeout=120)
     wait_until(lambda: is_complete(host))
+    check_stopped_mount(host)
     assert "Removing /etc/clusterd" in host.run("apt-get", "purge", "--yes", "clusterd").stdout
     places = "/etc", "/var/lib", "/usr/lib", "/usr/bin", "/usr/share"
     left = host.run("find", *places, "-name", "*clusterd*", "-not", "-path", "/var/lib/dpkg/*").stdout
     assert left == "", left
     host.run("test", "!", "-e", "/etc/pve")
+
+
+def check_stopped_mount(host: NamespaceHost) -> None:
+    """Check that a mount that is stopped, or has not started yet, gives errors. Leave it stopped."""
+    wait_until(lambda: host.run("test", "-e", "/etc/pve/corosync.conf", check=False).returncode == 0)
+    host.run("systemctl", "stop", "clusterd-mount")
+    assert "not connected" in host.run("ls", "/etc/pve", check=False).stderr
+    host.run("umount", "/etc/pve")  # as at boot
+    host.run("ls", "/etc/pve")
+    host.run("systemctl", "start", "clusterd-mount-point")
+    assert "not connected" in host.run("ls", "/etc/pve", check=False).stderr
 
 
 def download(system: Path, *names: str) -> None:
