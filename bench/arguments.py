@@ -39,6 +39,7 @@ class Options:
     suites: the suites to run, in this order.
     named:  those that were requested by name.
     peers:  None for all that are installed.
+    code:   the compiled copy of clusterd, once it has been created; None for the checkout's sources.
     """
 
     suites: tuple[str, ...]
@@ -58,6 +59,7 @@ class Options:
     source: Path | None
     compiled: bool
     awake: bool
+    code: Path | None = None
 
     @property
     def is_detailed(self) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
 from bench import place as places
 from bench import subjects, tables
@@ -17,7 +16,6 @@ from bench.subjects import Ring, Store
 from bench.summary import OURS, ratios
 from bench.summary import figures as all_figures
 from clusterd.client import ClientError
-from compile.product import COPIES
 
 _ATTEMPTS = 3
 
@@ -67,20 +65,15 @@ def participants(options: Options, among: Mapping[str, str]) -> list[str]:
     return [OURS, *(name for name in among if name in wanted and not subjects.why_missing(name))]
 
 
-def code(options: Options) -> Path | None:
-    """Return the compiled copy if compiled code is measured, otherwise None."""
-    return COPIES.find() if options.compiled else None
-
-
 def _ring(name: str, place: Place, options: Options, agents: bool) -> Ring:
     if name == OURS:
-        return Clusterd(place, options.directory, agents, options.settings, code(options))
+        return Clusterd(place, options.directory, agents, options.settings, options.code)
     return subjects.ring(name)(place, options.directory, agents)
 
 
 def _store(name: str, place: Place, options: Options) -> Store:
     if name == OURS:
-        return ClusterdStore(place, options.directory, options.settings, code(options))
+        return ClusterdStore(place, options.directory, options.settings, options.code)
     return subjects.store(name)(place, options.directory)
 
 

@@ -6,7 +6,9 @@ import importlib
 import time
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from bench import budgets, compare, contest, distant, facts, floors, results, subjects, tables
 from bench import place as places
@@ -18,7 +20,7 @@ from bench.place import Unusable
 from bench.report import Report
 from bench.suites import throughput
 from bench.summary import Row
-from compile.product import COPIES
+from compile.product import create_copy
 
 _NOISY = 0.03  # share of stolen time above which the figures of a suite should not be published
 
@@ -30,8 +32,16 @@ def run(options: Options) -> list[str]:
     """
     left_out = _left_out(options)
     suites = [name for name in options.suites if name not in left_out]
-    if options.compiled and COPIES.find_or_create() is None:
-        raise Unusable("clusterd could not be compiled, see above; `make bench INTERPRETED=1` needs no compiler")
+    if not options.compiled:
+        return _run_suites(options, suites)
+    with TemporaryDirectory(prefix="clusterd-compiled-") as folder:
+        code = Path(folder)
+        if not create_copy(code):
+            raise Unusable("clusterd could not be compiled, see above; `make bench INTERPRETED=1` needs no compiler")
+        return _run_suites(replace(options, code=code), suites)
+
+
+def _run_suites(options: Options, suites: Sequence[str]) -> list[str]:
     old = results.read(options.compare) if options.compare else None  # fail before an hour of work, not after it
     places.remove_stale(options.directory)
     report, path = _open(options, suites)

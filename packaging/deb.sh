@@ -59,7 +59,7 @@ build() { # build RELEASE
     trap 'exit 1' HUP INT TERM
     tar -xf "$base" -C "$work"
     source=$work/build/clusterd
-    mkdir -p "$source/.native" "$source/build/python" "$cache/debian-$1"/native "$cache/debian-$1"/python
+    mkdir -p "$work/compiled" "$source/build/python" "$cache/debian-$1"/native "$cache/debian-$1"/python
     cp -r guests clusterd cfs quorum transport systemd packaging README.md docs/reference/release-notes.md pyproject.toml setup.py "$source"
     mv "$source/packaging/debian" "$source/debian"
     version=$(package_version "$1")
@@ -78,12 +78,12 @@ CHANGELOG
     done
     echo "building clusterd $version ..."
     # All mounts and processes end with this command.
-    WORK=$work SOURCE=$source KEPT=$cache/debian-$1 \
+    WORK=$work SOURCE=$source KEPT=$cache/debian-$1 COMPILE_CACHE=/compiled \
         PIP_CONFIG_FILE=$HOME/.config/pip/pip.conf PIP_CERT=/etc/ssl/certs/ca-certificates.crt \
         unshare --mount --pid --fork --kill-child sh -euc '
         mount --make-rprivate /
         mount -t proc proc "$WORK/proc"
-        mount --bind "$KEPT/native" "$SOURCE/.native"
+        mount --bind "$KEPT/native" "$WORK/compiled"
         mount --bind "$KEPT/python" "$SOURCE/build/python"
         exec chroot "$WORK" sh -euc "
             cd /build/clusterd

@@ -34,7 +34,7 @@ PYTHON=${PYTHON:-/usr/bin/python3}
 mkdir -p "$home"
 VENV=$home BINDIR=$PREFIX/lib/clusterd/bin SOURCE=../../../code PYTHON=$PYTHON packaging/venv.sh base
 
-# Compiled cores need half the processor time. Compiling takes minutes, the next time only if the sources have changed.
+# Compiled cores need half the processor time. Compiling takes minutes, the next time only if they have changed.
 compile() {
     lacking=$(PYTHONPATH=packaging "$home/bin/python" -B -c 'from compile.copies import missing_compiler as find; print(find())')
     if [ -n "$lacking" ]; then
@@ -42,12 +42,12 @@ compile() {
         return
     fi
     tools=build/python made=$(mktemp -d)
-    mkdir -p "$tools" .native
+    mkdir -p "$tools"
     if VENV=$tools SOURCE=../../../../.. PYTHON=$PYTHON packaging/venv.sh build &&
         "$tools/bin/python" -B -m compile.wheel "$made"; then
         WHEEL=$(echo "$made"/*.whl)
     fi
-    chown -R --reference=. build .native # they belong to the user who called sudo
+    chown -R --reference=. build # it belongs to the user who called sudo
 }
 made=
 trap 'rm -rf "$made"' EXIT

@@ -79,12 +79,8 @@ run_slow() {
     as_user make test-slow
 }
 
-run_compile() { # the checkout's .native keeps the result, for as long as the sources stay the same
-    mkdir -p .native "$work/root/.native"
-    cp -a --no-preserve=ownership .native "$work/root"
+run_compile() { # root's cache keeps the libraries until the compiler's input changes (packaging/compile/product.py)
     make -C "$work/root" wheel
-    cp -an "$work/root/.native" .
-    chown -R --reference=. .native
     $PYTHON -m zipfile --extract "$work"/root/dist/*.whl "$work/wheel"
     (cd "$work/wheel" && find . -name '*.so' -exec cp --parents --target-directory "$work/root" {} +)
 }

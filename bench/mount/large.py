@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from bench import contest
 from bench import place as places
 from bench.arguments import Options
 from bench.budgets import ALL
@@ -46,7 +45,7 @@ _PATIENCE = 120.0  # seconds for a node to receive the whole tree
 def _cluster(options: Options, agents: bool = False) -> Iterator[Clusterd]:
     with (
         places.make(3) as place,
-        Clusterd(place, options.directory, agents, options.settings, contest.code(options)) as ring,
+        Clusterd(place, options.directory, agents, options.settings, options.code) as ring,
     ):
         yield ring
 

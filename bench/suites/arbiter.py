@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Protocol
 
-from bench import contest, place
+from bench import place
 from bench.arguments import Options
 from bench.contest import Figures
 from bench.place import Trouble
@@ -161,7 +161,7 @@ def _pairs(options: Options) -> Iterator[list[Pair]]:
     try:
         with hosts(directory, names) as (arbiter, one, two, qnetd, *nodes):
             for host in (arbiter, one, two):
-                host.environment = {"PYTHONPATH": str(code)} if (code := contest.code(options)) else {}
+                host.environment = {"PYTHONPATH": str(options.code)} if options.code else {}
             start_arbiter(arbiter)
             create_cluster("bench", [one, two])
             set_up_arbiter(one, arbiter)

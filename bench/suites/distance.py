@@ -127,7 +127,7 @@ def _stop(subject: Subject, entered: Future[object]) -> None:
 
 def _make(name: str, place: Distant, options: Options) -> Subject:
     if name == OURS:
-        return ClusterdStore(place, options.directory, options.settings, contest.code(options))
+        return ClusterdStore(place, options.directory, options.settings, options.code)
     return Etcd(place, options.directory) if name == Etcd.name else Corosync(place, options.directory)
 
 

@@ -69,7 +69,7 @@ def run(options: Options, report: Report) -> None:
 def _start_with_same_token(stack: ExitStack, options: Options) -> list[_Measured]:
     """Start daemons that wait for a dead node as long as corosync does by default, which is six times as long."""
     place, settings = stack.enter_context(places.make(3)), (*options.settings, "totem.token=3650")
-    ring = stack.enter_context(Clusterd(place, options.directory, False, settings, contest.code(options)))
+    ring = stack.enter_context(Clusterd(place, options.directory, False, settings, options.code))
     return [_Measured(SAME_TOKEN, OURS, node, ring.processes(node)) for node in ring.ids]
 
 

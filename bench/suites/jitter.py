@@ -79,7 +79,7 @@ def run(options: Options, report: Report) -> None:
             def once(turn: int = turn, filled: bool = filled) -> None:
                 with (
                     places.make(3) as place,
-                    Clusterd(place, options.directory, settings=options.settings, code=contest.code(options)) as ring,
+                    Clusterd(place, options.directory, settings=options.settings, code=options.code) as ring,
                 ):
                     if filled:
                         with ring.cluster.stopped():

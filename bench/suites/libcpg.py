@@ -38,7 +38,7 @@ def run(options: Options, report: Report) -> None:
         def ours(turn: int = turn) -> None:
             with (
                 places.make(3) as place,
-                ClusterdWithClients(place, options.directory, options.settings, contest.code(options)) as ring,
+                ClusterdWithClients(place, options.directory, options.settings, options.code) as ring,
             ):
                 work(ring, turn)
 

@@ -39,7 +39,7 @@ def run(options: Options, report: Report) -> None:
 def _round(options: Options, report: Report, found: Figures, turn: int) -> None:
     with (
         places.make(3) as place,
-        Cluster(options.directory, options.settings, place=place, code=contest.code(options)) as cluster,
+        Cluster(options.directory, options.settings, place=place, code=options.code) as cluster,
     ):
         with cluster.stopped():
             fill(cluster.stores, one_directory(calls.LISTED))

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench import contest
 from bench import place as places
 from bench.arguments import Options
 from bench.clusterd import Clusterd
@@ -65,7 +64,8 @@ def run(options: Options, report: Report) -> None:
     """Measure ever larger clusters, until the machine cannot run any more."""
     found, sizes = Figures(report, "scale"), SIZES if options.full else SIZES[:3]
     report.expect(len(sizes))
-    code, largest = contest.code(options), 0
+    code = options.code
+    largest = 0
     for nodes in sizes:
         if not _try_size(nodes, options, code, found, report):
             break

@@ -23,8 +23,13 @@ from tempfile import mkdtemp
 from compile.build import compiler_command
 
 ROOT = Path(__file__).resolve().parents[2]
-BUILT_BY = tuple(f"packaging/compile/{name}.py" for name in ("build", "constants", "cores", "lookups", "rewrite"))
-KEPT = 3  # maximum number of copies; the most recently used ones are kept
+_SCRIPTS = ("build", "constants", "cores", "imports", "lines", "lookups", "rewrite")
+BUILT_BY = (
+    *(f"packaging/compile/{name}.py" for name in _SCRIPTS),
+    "packaging/locks/base.lock",  # the compiler reads the types of these packages
+    "packaging/locks/build.lock",
+)
+KEPT = 6  # maximum number of copies; the most recently used ones are kept
 LOCK = "lock"
 MAKING = "making-"
 
@@ -32,8 +37,9 @@ Report = Callable[[str], None]
 
 
 def source_key(root: Path, names: Iterable[str]) -> str:
-    """Return a name that changes if the sources, the way they are compiled, or Python changes."""
-    made = hashlib.sha256(f"{sys.version} {sysconfig.get_config_var('EXT_SUFFIX')} {_mypyc()}".encode())
+    """Return a name that changes if the sources, the way they are compiled, Python or a compiler changes."""
+    tools = (sys.version, sysconfig.get_config_var("EXT_SUFFIX"), _mypyc(), _c_compiler())
+    made = hashlib.sha256(repr(tools).encode())
     for name in (*names, *BUILT_BY):
         made.update(f"\0{name}\0".encode() + (root / name).read_bytes())
     return made.hexdigest()[:16]
@@ -44,6 +50,15 @@ def _mypyc() -> str:
         return version("mypy")  # mypyc is part of mypy
     except PackageNotFoundError:
         return ""
+
+
+def _c_compiler() -> str:
+    """Return the C compiler's name and version, or "" if there is none."""
+    try:
+        done = subprocess.run([compiler_command(), "--version"], capture_output=True, text=True, check=False)
+    except OSError:
+        return ""
+    return done.stdout.partition("\n")[0]
 
 
 def missing_compiler() -> str:

@@ -13,15 +13,15 @@ import tempfile
 from pathlib import Path
 
 from compile.copies import ROOT
-from compile.product import COPIES
+from compile.product import create_copy
 
 
 def main(folder: Path) -> int:
     """Create the wheel and print its path. Return 1 on failure, after printing the reason."""
-    copy = COPIES.find_or_create()
-    if copy is None:
-        return 1
-    print(pack(copy, folder))
+    with tempfile.TemporaryDirectory() as copy:
+        if not create_copy(Path(copy)):
+            return 1
+        print(pack(Path(copy), folder))
     return 0
 
 
@@ -29,7 +29,7 @@ def pack(copy: Path, folder: Path) -> Path:
     """Create the wheel for a compiled copy in `folder`. Raises SystemExit with the output of setuptools."""
     with tempfile.TemporaryDirectory() as work:
         tree, made = Path(work, "tree"), Path(work, "made")
-        shutil.copytree(copy, tree, ignore=shutil.ignore_patterns("__pycache__", "mypy.ini"))
+        shutil.copytree(copy, tree, ignore=shutil.ignore_patterns("__pycache__"))
         for name in ("pyproject.toml", "setup.py", "README.md"):
             shutil.copy(ROOT / name, tree)
         shutil.copytree(ROOT / "systemd", tree / "systemd")

@@ -127,10 +127,10 @@ def test_a_copy_is_built_once_per_state(copies: CompiledCopies) -> None:
     assert copy is not None and (copy / "made").is_file() and copies.find() == copy
     assert [line.split(" in ")[0] for line in lines] == ["compiling these sources (only once) ...", "compiled"]
     assert copies.find_or_create(lines.append) == copy and len(lines) == 2
-    for number in range(2, 7):
+    for number in range(2, KEPT + 4):
         copies.key = lambda name=f"state{number}": name  # type: ignore[misc]
         assert copies.find_or_create(lines.append) == copies.place / f"state{number}"
-    assert len(list(copies.place.glob("state*"))) == KEPT and (copies.place / "state6").is_dir()
+    assert len(list(copies.place.glob("state*"))) == KEPT and (copies.place / f"state{KEPT + 3}").is_dir()
 
 
 def test_a_failed_build_is_reported_and_leaves_no_files(copies: CompiledCopies) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from compile.product import COPIES
+from compile.product import create_copy
 from tests.harness.processes import ROOT
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]  # compiling takes minutes
@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]  # compiling takes min
 
 def test_compiled_daemons_pass_live_tests(tmp_path: Path) -> None:
     """The commands and daemons of these tests run from a compiled copy of the sources."""
-    copy = COPIES.find_or_create()
-    assert copy is not None  # the output above has the reason
+    copy = tmp_path / "copy"
+    assert create_copy(copy)  # the output above has the reason
     tests = ["tests/live/node/test_contract.py", "tests/live/store/test_writes.py"]
     options = ["-m", "not alone", "--no-skips", "-p", "no:cacheprovider", f"--basetemp={tmp_path}/t"]
     command = [sys.executable, "-m", "pytest", *options, "-o", f"pythonpath={copy}", *tests]
