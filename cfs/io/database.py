@@ -33,7 +33,7 @@ from cfs.limits import LEVEL, OUTCOMES, Limits
 from cfs.log.records import Lineage, LogPosition
 from cfs.tree.chunked_bytes import ChunkedBytes
 from cfs.tree.digest import DIGEST_BYTES, TreeDigest, decode_entry, encode_entry, encoded_type
-from cfs.tree.entries import Entry, StagedUpload, StateDelta, StateImage, expired_outcomes
+from cfs.tree.entries import Entry, StagedUpload, StateDelta, StateImage, outcomes_after
 from cfs.tree.operations import ID_BYTES, RESULT_BYTES
 from cfs.tree.staging import make_upload
 from transport.codec import Reader, Writer
@@ -233,12 +233,12 @@ class Database:
         return content
 
     def _load_outcomes_and_uploads(self, image: StateImage) -> None:
+        outcomes = {}
         for last, packed in self._sql.execute("SELECT last, packed FROM outcomes ORDER BY last"):
             rows = _strip_crc(packed, f"outcomes up to {last}", _U64.pack(last))
             for start in range(0, len(rows), _OUTCOME):
-                image.outcomes[rows[start : start + ID_BYTES]] = rows[start + ID_BYTES : start + _OUTCOME]
-        for ident in expired_outcomes(image.outcomes, image.index - OUTCOMES):
-            del image.outcomes[ident]
+                outcomes[rows[start : start + ID_BYTES]] = rows[start + ID_BYTES : start + _OUTCOME]
+        image.outcomes = outcomes_after(outcomes, image.index - OUTCOMES)
         for ident, touched, crc, data in self._sql.execute("SELECT id, touched, crc, data FROM staging ORDER BY id"):
             if _crc(data, ident + _U64.pack(touched)) != crc:
                 raise DatabaseDamaged(f"{self.path.name}: upload {ident.hex()}: checksum does not match")

@@ -19,6 +19,7 @@ from cfs.tree.digest import DIGEST_BYTES, bucket_of, decode_entry
 from cfs.tree.entries import Entry, StagedUpload, StateImage
 from cfs.tree.entry_table import EntryTable
 from cfs.tree.operations import ID_BYTES, Code, Result
+from cfs.tree.outcome_table import OutcomeTable
 from cfs.tree.paths import check_path
 from cfs.tree.state import TreeState
 from cfs.turns import Turns
@@ -106,7 +107,7 @@ class TransferReceiver:
         self._last_position = base if start.differing is None else None
         self._records: list[LogRecord] = []
         self._record_bytes = 0
-        self._outcomes: dict[bytes, bytes] = {}
+        self._outcomes = OutcomeTable()
         self._outcome_index = 0
         self._staging: dict[bytes, StagedUpload] = {}
         self._staged = 0
@@ -231,8 +232,10 @@ class TransferReceiver:
         assert self._head is not None
         if not self._outcome_index <= index <= self._head.position.index or len(self._outcomes) >= OUTCOMES:
             raise WireError(f"transfer: outcome of index {index} out of order, or more than {OUTCOMES}")
+        if self._outcomes.find(one[:ID_BYTES]) is not None:
+            raise WireError(f"transfer: outcome of index {index} has the id of an earlier one")
         self._outcome_index = index
-        self._outcomes[one[:ID_BYTES]] = one[ID_BYTES:]
+        self._outcomes.add(one[:ID_BYTES], one[ID_BYTES:])
 
     def _begin_upload(self, body: bytes) -> None:
         reader = Reader(body)

@@ -6,12 +6,13 @@ live state, and can safely be passed to another thread.
 
 from __future__ import annotations
 
-from collections.abc import MutableMapping
+from collections.abc import Mapping, MutableMapping
 from dataclasses import dataclass, field
 from typing import TypeVar
 
 from cfs.limits import Limits
 from cfs.tree.chunked_bytes import Content
+from cfs.tree.outcome_table import index_of
 from transport.ids import NodeId
 
 _K = TypeVar("_K")
@@ -84,7 +85,7 @@ class StateImage:
     revision: int = 0
     limits: Limits = field(default_factory=Limits)
     entries: MutableMapping[str, Entry] = field(default_factory=dict)
-    outcomes: dict[bytes, bytes] = field(default_factory=dict)
+    outcomes: Mapping[bytes, bytes] = field(default_factory=dict)
     staging: dict[bytes, StagedUpload] = field(default_factory=dict)
 
     def copy(self) -> StateImage:
@@ -103,9 +104,7 @@ class StateImage:
         self.index, self.revision, self.limits = delta.index, delta.revision, delta.limits
         _apply_changes(self.entries, delta.entries)
         _apply_changes(self.staging, delta.staging)
-        self.outcomes.update(delta.outcomes)
-        for ident in expired_outcomes(self.outcomes, delta.outcomes_after):
-            del self.outcomes[ident]
+        self.outcomes = outcomes_after({**self.outcomes, **delta.outcomes}, delta.outcomes_after)
 
 
 @dataclass(slots=True)
@@ -124,7 +123,7 @@ class StateDelta:
     digest: bytes
     limits: Limits
     entries: dict[str, Entry | None]
-    outcomes: dict[bytes, bytes]
+    outcomes: Mapping[bytes, bytes]
     outcomes_after: int
     staging: dict[bytes, StagedUpload | None]
 
@@ -136,23 +135,15 @@ class StateDelta:
             digest=later.digest,
             limits=later.limits,
             entries=self.entries | later.entries,
-            outcomes=self.outcomes | later.outcomes,
+            outcomes={**self.outcomes, **later.outcomes},
             outcomes_after=later.outcomes_after,
             staging=self.staging | later.staging,
         )
 
 
-def expired_outcomes(outcomes: dict[bytes, bytes], after: int) -> list[bytes]:
-    """Return the ids of all outcomes up to log index `after`.
-
-    outcomes: operation id -> encoded Result, in the order in which the operations were applied.
-    """
-    found = []
-    for ident, result in outcomes.items():
-        if int.from_bytes(result[1:9], "big") > after:  # Result.index, without decoding the rest
-            break
-        found.append(ident)
-    return found
+def outcomes_after(outcomes: Mapping[bytes, bytes], index: int) -> dict[bytes, bytes]:
+    """Return the outcomes (operation id -> encoded Result) of the operations after this log index."""
+    return {ident: result for ident, result in outcomes.items() if index_of(result) > index}
 
 
 def _apply_changes(base: MutableMapping[_K, _V], changes: dict[_K, _V | None]) -> None:

@@ -11,7 +11,6 @@ for the history kept for watchers. Every condition is checked here, in log order
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Collection
 from itertools import islice
 
@@ -23,6 +22,7 @@ from cfs.tree.entry_table import EntryTable
 from cfs.tree.guests import GuestIndex
 from cfs.tree.history import History
 from cfs.tree.operations import ApplyResult, Code, Operation, Result, TreeChange
+from cfs.tree.outcome_table import make_table
 from cfs.tree.paths import parent
 from cfs.tree.scrub import Scrubber
 from cfs.tree.staging import Staging
@@ -55,9 +55,8 @@ class TreeState:
         self._tree = Tree(image.revision, image.entries.values()) if tree is None else tree
         self._staging = Staging(image.staging)
         self._applier = OperationApplier(self._tree, self._staging, image.limits)
-        self._outcomes: dict[bytes, bytes] = dict(image.outcomes)
-        self._outcome_order: deque[bytes] = deque(self._outcomes)
-        self._new_outcomes: dict[bytes, bytes] = {}
+        self._outcomes = make_table(image.outcomes)
+        self._delta_after = image.index  # the log index after which the next delta begins
         self._window = window
         self._history = History(image.revision, history)
 
@@ -66,7 +65,7 @@ class TreeState:
     def apply(self, operation: Operation, index: int) -> ApplyResult:
         """Apply an operation logged at `index` (> `self.index`). Never raises for a decoded operation."""
         self.advance(index)
-        known = self._outcomes.get(operation.id)
+        known = self._outcomes.find(operation.id)
         if known is not None:
             return ApplyResult(Result.decode(known), (), repeated=True)
         if operation.since and not 0 < index - operation.since <= self._window:
@@ -74,10 +73,7 @@ class TreeState:
             changes: tuple[TreeChange, ...] = ()
         else:
             result, changes = self._applier.apply(operation, index)
-        encoded = result.encode()
-        self._outcomes[operation.id] = encoded
-        self._new_outcomes[operation.id] = encoded
-        self._outcome_order.append(operation.id)
+        self._outcomes.add(operation.id, result.encode())
         self._history.add(changes)
         return ApplyResult(result, changes, replaced=self._tree.take_replaced())
 
@@ -96,11 +92,7 @@ class TreeState:
         """Move to log index `index` and drop old outcomes. Called directly for records without an operation."""
         assert index > self.index
         self.index = index
-        order, outcomes = self._outcome_order, self._outcomes
-        while order and int.from_bytes(outcomes[order[0]][1:9], "big") <= index - self._window:
-            ident = order.popleft()
-            del outcomes[ident]
-            self._new_outcomes.pop(ident, None)
+        self._outcomes.expire(index - self._window)
 
     # --- properties ----------------------------------------------------------------------------------------------
 
@@ -145,14 +137,14 @@ class TreeState:
         return scrub.check_next_part(self._tree.entries)
 
     def owned_objects(self) -> list[object]:
-        """Return the objects that make up the tree (see `Tree.owned_objects`)."""
-        return self._tree.owned_objects()
+        """Return the objects that make up the tree and the outcomes (see `Tree.owned_objects`)."""
+        return [*self._tree.owned_objects(), *self._outcomes.owned_objects()]
 
     # --- reads ---------------------------------------------------------------------------------------------------
 
     def outcome(self, ident: bytes) -> Result | None:
         """Return an operation's outcome; None if this node has not applied it or no longer keeps the outcome."""
-        known = self._outcomes.get(ident)
+        known = self._outcomes.find(ident)
         return Result.decode(known) if known is not None else None
 
     def get(self, path: str) -> Entry | None:
@@ -233,21 +225,25 @@ class TreeState:
             revision=self._tree.revision,
             limits=self._applier.limits,
             entries=self.snapshot(),
-            outcomes=dict(self._outcomes),
+            outcomes=self._outcomes.copy(),
             staging=dict(self._staging.uploads),
         )
 
     def take_delta(self) -> StateDelta:
         """Return the changes since the last call (or since construction) for a checkpoint, and clear them."""
+        new_outcomes = self._outcomes.copy()
+        new_outcomes.expire(self._delta_after)
         delta = StateDelta(
             index=self.index,
             revision=self._tree.revision,
             digest=self.digest(),
             limits=self._applier.limits,
             entries=self._tree.dirty,
-            outcomes=self._new_outcomes,
+            outcomes=new_outcomes,
             outcomes_after=max(0, self.index - self._window),
             staging=self._staging.dirty,
         )
-        self._tree.dirty, self._new_outcomes, self._staging.dirty = {}, {}, {}
+        self._tree.dirty = {}
+        self._staging.dirty = {}
+        self._delta_after = self.index
         return delta

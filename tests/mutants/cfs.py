@@ -126,8 +126,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "outcomes-forgotten-early",
         STATE,
-        '[1:9], "big") <= index - self._window:\n',
-        '[1:9], "big") <= index - 8:\n',
+        "expire(index - self._window)",
+        "expire(index - 8)",
         "S3",
         "Outcomes are dropped after eight records, so a later retry is applied again.",
         harness="store:window",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from cfs import turns
@@ -113,6 +115,18 @@ def test_bytes_in_flight_are_limited():
     assert sender.next_chunk() is not None
     sender.resume()
     assert sender.next_chunk() is None
+
+
+def test_an_outcome_may_not_arrive_twice():
+    state, log = TreeState(), ReplicatedLog()
+    add_files(state, log, ["f1", "f2"])
+    need = need_of(TreeState())
+    start = wire.Start(1, 1, 2, 0, transfer_send.differing_buckets(state, need))
+    receiver = transfer_receive.TransferReceiver(start, need, TreeState(), None)
+    chunk = transfer_send.TransferSender(start, need, state, log, 0).next_chunk()
+    assert chunk is not None
+    with pytest.raises(WireError, match="the id of an earlier one"):
+        receiver.receive_chunk(replace(chunk, data=chunk.data.replace(b"f2......", b"f1......")))
 
 
 def test_entries_per_chunk_are_limited():
