@@ -99,7 +99,7 @@ from transport.io.files import DiscardingWriter, FileWriter, read_state_file
 from transport.io.fork import ForkWatch, has_generation_id
 from transport.io.repeat import Repeater
 from transport.io.sockopts import SocketTrouble
-from transport.io.udp import UdpSockets
+from transport.io.udp import Datagram, UdpSockets
 from transport.link.events import Address
 from transport.link.links import Resolve
 from transport.security.key_exchange import RemovalNotice
@@ -147,7 +147,7 @@ class Daemon:
         self._notify = notifier
         self._delay = LoopDelay()
         self.on_activity: Callable[[float], None] = lambda now: None
-        """Called with the time of each of the node's events."""
+        """Called with the current time whenever the node has done work that creates objects."""
         self._stop = asyncio.Event()
         self._removed = self._restarting = False
         self._forks: ForkWatch | None = None
@@ -304,7 +304,7 @@ class Daemon:
 
     def _open_network(self, resolve: Resolve) -> None:
         loop = self._loop
-        receive = self._driver.on_datagrams
+        receive = self._on_datagrams
         if self._options.lab:
             from transport.io.delay_line import DelayLine
 
@@ -318,6 +318,11 @@ class Daemon:
             from clusterd.lab.cuts import read_cuts, read_delays
 
             self.set_cuts(read_cuts(cuts), read_delays(str(Path(cuts).parent)))
+
+    def _on_datagrams(self, batch: list[Datagram]) -> None:
+        self._driver.on_datagrams(batch)
+        if not self.node.replica.steady:  # a node that catches up creates many objects, but has no events
+            self.on_activity(self._driver.input_time)
 
     def _start_store(self, image: StoreImage) -> None:
         """Start the store's worker, the history of the tree, and the regular check of the store's files."""
