@@ -46,6 +46,7 @@ class Options:
     named: frozenset[str]
     full: bool
     samples: int
+    tail_samples: int
     rounds: int
     seconds: float
     runs: int
@@ -78,6 +79,8 @@ class _Amount:
     minutes: float
 
 
+TAIL_SAMPLES = 30_000
+"""Messages for a judged p99.9. It is then the 30th slowest, so that one pause of the host does not decide it."""
 _QUICK = _Amount(samples=4000, rounds=3, seconds=2.0, runs=5, minutes=0.5)
 _FULL = _Amount(samples=12_000, rounds=5, seconds=5.0, runs=20, minutes=5.0)
 
@@ -115,6 +118,13 @@ def parse(argv: list[str] | None = None) -> Options:
         for name in _Amount.__slots__
     }
     add("--samples", type=_count, metavar="N", help=f"messages per latency round {quick_full['samples']}")
+    add(
+        "--tail-samples",
+        type=_count,
+        default=TAIL_SAMPLES,
+        metavar="N",
+        help=f"messages for each judged p99.9 (default: {TAIL_SAMPLES})",
+    )
     add(
         "--rounds",
         type=_count,
@@ -170,6 +180,7 @@ def parse(argv: list[str] | None = None) -> Options:
         named=frozenset(given.suites),
         full=given.full,
         samples=given.samples or amount.samples,
+        tail_samples=given.tail_samples,
         rounds=given.rounds or amount.rounds,
         seconds=given.seconds or amount.seconds,
         runs=given.runs or amount.runs,

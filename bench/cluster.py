@@ -74,6 +74,8 @@ class Cluster:
         self._processes: dict[int, subprocess.Popen[bytes]] = {}
         self._logs: dict[int, int] = {}
         self.channels: dict[int, Channel] = {}
+        self.environment: dict[str, str] = {}
+        """Further variables for the daemons that are started from now on."""
         self.ending: set[int] = set()
         """Nodes that were killed or asked to end, and have not been started since."""
         self.lab: Lab
@@ -136,7 +138,7 @@ class Cluster:
 
     def start(self, ident: int) -> None:
         """Start a node that is not running."""
-        environment = {"PYTHONPATH": self.code_path, "PYTHONSAFEPATH": "1"}
+        environment = {"PYTHONPATH": self.code_path, "PYTHONSAFEPATH": "1", **self.environment}
         passed: tuple[int, ...] = ()
         with contextlib.ExitStack() as after:
             if self._measured:

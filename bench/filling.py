@@ -1,23 +1,27 @@
 """Creates a large tree quickly, by inserting rows into the databases of stopped daemons.
 
-All stores must start with the same tree, to which nothing has been written. They are identical afterwards.
+All stores must start with the same tree, to which nothing has been written. They are identical afterwards. Only the
+table of outcomes is filled by real writes, because each outcome needs a record in the log.
 """
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 from bench.place import Trouble
 from cfs.io.database import Database
 from cfs.io.generations import generation_path, read_current
-from cfs.limits import Limits
+from cfs.limits import OUTCOMES, Limits
 from cfs.tree.digest import TreeDigest, make_entry
 from cfs.tree.entries import DIRECTORY, FILE, Entry, StateDelta
+from clusterd.client import AsyncClient
 
 SIZE = 100  # bytes of a file
 WIDE = "wide"
 """A directory with many files."""
 _DIRECTORIES = 512
+_WRITERS = 128
 
 
 def entries(count: int) -> dict[str, Entry]:
@@ -64,3 +68,17 @@ def fill(stores: list[Path], tree: dict[str, Entry], limits: Limits | None = Non
             database.update(delta, found.position, found.lineage)
         finally:
             database.close()
+
+
+def fill_outcomes(socket: str) -> None:
+    """Write through this daemon until the table of outcomes is full on all nodes. Raises ClientError."""
+
+    async def write(client: AsyncClient, number: int) -> None:
+        for _ in range(OUTCOMES // _WRITERS):
+            await client.put(f"outcome-{number}", b"")
+
+    async def write_all() -> None:
+        async with AsyncClient(socket, name="bench") as client:
+            await asyncio.gather(*(write(client, number) for number in range(_WRITERS)))
+
+    asyncio.run(write_all())

@@ -10,6 +10,7 @@ that clock, so times of different nodes can be compared.
 BENCH_CHANNEL: descriptor of the control channel.
 BENCH_WAKES:   directory of the sockets through which agents notify each other of delivered messages. This is not part
                of the measurement.
+BENCH_TIMED:   if set, the event loop times its callbacks.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest import mock
 
+import uvloop
+
 from bench import channel
+from bench.timed_loop import TimedLoop
 from clusterd import __main__ as clusterd_main
 from clusterd.daemon.daemon import Daemon
 from clusterd.node.events import NodeEvent
@@ -51,6 +55,7 @@ class Agent:
         self._pid = os.getpid()
         self._members: tuple[int, ...] = ()
         self._joined = False
+        self._steady_at = 0
         self._deliver: Callable[[int, int, int, bytes], None] | None = None
         # Bound by the directory's descriptor, because the kernel limits a path to 107 bytes.
         self._wakes = f"/proc/self/fd/{os.open(os.environ['BENCH_WAKES'], os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)}"
@@ -68,7 +73,9 @@ class Agent:
             "join": self._join,
             "measure": self._measure,
             "flood": self._flood,
+            "observe": self._observe,
         }
+        await self._observe()  # the start of the daemon does not count
         reader, writer = await asyncio.open_connection(sock=sock, limit=1 << 20)
         while (question := await channel.receive(reader)) is not None:
             try:
@@ -79,6 +86,15 @@ class Agent:
             await writer.drain()
         os.kill(os.getpid(), signal.SIGTERM)
 
+    async def _observe(self) -> dict[str, Any]:
+        """Return what has happened beside the deliveries.
+
+        steady_at: CLOCK_MONOTONIC ns of the first delivery at which the store had caught up; 0 if there was none.
+        longest:   nanoseconds and name of the longest callback since the last call; (0, "") without BENCH_TIMED.
+        """
+        longest = self._loop.take_longest() if isinstance(self._loop, TimedLoop) else (0, "")
+        return {"steady_at": self._steady_at, "longest": longest}
+
     # -- the group -------------------------------------------------------------------------------------------
 
     def event(self, event: GroupMessage | GroupChange) -> None:
@@ -86,6 +102,8 @@ class Agent:
             self._members = tuple(member.node for member in event.members)
         elif self._deliver is not None:
             now = time.monotonic_ns()
+            if not self._steady_at and self._node.replica.steady:
+                self._steady_at = now
             kind, seq = HEAD.unpack_from(event.payload)
             self._deliver(kind, seq, now, bytes(event.payload))
 
@@ -290,5 +308,6 @@ class MeasuredDaemon(Daemon):
 
 
 if __name__ == "__main__":
-    with mock.patch("clusterd.daemon.daemon.Daemon", MeasuredDaemon):
+    new_loop = TimedLoop if os.environ.get("BENCH_TIMED") else uvloop.new_event_loop
+    with mock.patch("clusterd.daemon.daemon.Daemon", MeasuredDaemon), mock.patch("uvloop.new_event_loop", new_loop):
         sys.exit(clusterd_main.main())

@@ -126,7 +126,7 @@ def _open(options: Options, suites: Sequence[str]) -> tuple[Report, Path]:
     """Create a results file, or open that of an interrupted full run."""
     run = results.run_line(
         full=options.full,
-        amounts=[options.samples, options.rounds, options.seconds, options.runs, options.minutes],
+        amounts=[options.samples, options.tail_samples, options.rounds, options.seconds, options.runs, options.minutes],
         peers=None if options.peers is None else list(options.peers),
         settings=list(options.settings),
         compiled=options.compiled,

@@ -33,7 +33,6 @@ IDLE = "idle, with mounts"
 _LARGE = 16 * MIB
 _EVERY = 2_000_000  # ns between two messages while the large file is written
 _WARM_UP = 100  # messages
-_MESSAGES = 10_000  # several large files are written in that time, even on a slow machine
 _BURST = 8192  # files: twice what the log holds before the database is updated
 _THREADS = 16
 _LISTS = 20
@@ -98,12 +97,13 @@ def _beside(options: Options, found: Figures) -> None:
             fill(ring.cluster.stores, one_directory(1), limits)
         with Mounts(ring.cluster) as mounts, files.troubled():
             data = os.urandom(_LARGE)
+            count = _WARM_UP + options.tail_samples
             large, small = mounts.path(1) / "large", mounts.path(2) / "small"
             with (
                 files.again(lambda: files.write(large, data), lambda: files.write(small, data[:100])) as took,
-                floor(ring, options, (_WARM_UP + _MESSAGES) * _EVERY) as bare,
+                floor(ring, options, count * _EVERY) as bare,
             ):
-                told = ring.measure([2], _WARM_UP + _MESSAGES, SIZE, _EVERY, wait=5.0)
+                told = ring.measure([2], count, SIZE, _EVERY, wait=5.0)
             fill_missing(told, time.monotonic_ns())
         _, last = latencies(told, [2], _WARM_UP)
         found.times(BESIDE, OURS, ALL, 1, last)

@@ -6,6 +6,7 @@ import pytest
 
 from bench.place import Trouble
 from bench.subjects import Flood, Times
+from bench.suites.jitter import count_until_caught_up
 from bench.suites.latency import latencies
 from bench.suites.links import longest_pause, timeline
 from bench.suites.throughput import check_same, cost, rate
@@ -25,6 +26,12 @@ def test_a_message_sent_late_counts_from_when_it_was_due() -> None:
     delay (coordinated omission)."""
     times = _times(due={0: 1000}, got={0: 9500}, late=8000)
     assert latencies({1: times}, [1], warm_up=0) == ([8500], [8500])
+
+
+@pytest.mark.parametrize(("caught_up_at", "count"), [(0, 4700), (1299, 1500), (4900, 4700)])
+def test_messages_after_a_catch_up_do_not_count(caught_up_at: int, count: int) -> None:
+    """They would hide the slow ones. The warm-up has 300 messages, and 500 count after the end."""
+    assert count_until_caught_up(_times({seq: seq for seq in range(5000)}, {}), caught_up_at) == count
 
 
 def test_longest_pause_counts_from_the_fault_on() -> None:
