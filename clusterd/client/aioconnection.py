@@ -11,12 +11,14 @@ from typing import Any
 
 from clusterd.client import protocol
 from clusterd.client.errors import ClientError
+from clusterd.client.pending_calls import PendingCalls
 from clusterd.client.protocol import ClientProtocol, Hello
 from clusterd.control.sockets import connect
 from clusterd.host.waiting import Deadline
 
 _CHUNK = 1 << 18
 _JOINED = 16 * 1024  # bytes; a longer request is sent at once
+_BACKLOG = 1 << 20  # unsent bytes above which further calls wait before they add their requests
 _RETRY = 0.02  # seconds between attempts to connect while the daemon's backlog is full
 
 
@@ -33,7 +35,9 @@ class AsyncConnection:
         self._sock = sock
         self._reader = reader
         self._writer = writer
-        self._answers: dict[int, asyncio.Future[Mapping[str, Any]]] = {}
+        self._calls = PendingCalls()
+        self._room = asyncio.Lock()  # keeps the calls that wait for room in order
+        self._waiting_for_room = 0
         self._unsent: list[bytes] = []
         self._dispatching: asyncio.Task[None] | None = None
 
@@ -68,6 +72,8 @@ class AsyncConnection:
         """Return True if the daemon has closed the connection, even if the event loop has not noticed yet."""
         if self._writer.is_closing():
             return True
+        if self._calls:  # the event loop is waiting for their answers, and will notice
+            return False
         try:
             return self._sock.recv(1, socket.MSG_PEEK) == b""
         except BlockingIOError:
@@ -83,18 +89,31 @@ class AsyncConnection:
         If the response contains an error, that error is raised. Raises NotClusterd if the response is malformed,
         TimeoutError at the deadline, and another OSError if the connection fails.
         """
+        if self._waiting_for_room or self._is_full():
+            await self._wait_for_room(deadline)
         if self._writer.is_closing():
             raise ConnectionResetError("the daemon closed the connection")
         if self._dispatching is None:
             self._dispatching = asyncio.get_running_loop().create_task(self._dispatch())
         ident, data = self._protocol.request(operation, arguments)
-        answer = self._answers[ident] = asyncio.get_running_loop().create_future()
+        answer = self._calls.add(ident, deadline)
         try:
-            async with asyncio.timeout(deadline - time.monotonic()):
-                await self._send(data)
-                return protocol.result_of(await answer)
+            self._queue(data)
+            return protocol.result_of(await answer)
         finally:
-            self._answers.pop(ident, None)
+            self._calls.discard(ident)
+
+    def _is_full(self) -> bool:
+        return not self._writer.is_closing() and self._writer.transport.get_write_buffer_size() > _BACKLOG
+
+    async def _wait_for_room(self, deadline: float) -> None:
+        """Wait until the daemon has read the earlier requests, so that a daemon that hangs costs bounded memory."""
+        self._waiting_for_room += 1
+        try:
+            async with asyncio.timeout(deadline - time.monotonic()), self._room:
+                await self._writer.drain()
+        finally:
+            self._waiting_for_room -= 1
 
     async def request(self, operation: str, arguments: Mapping[str, Any], deadline: float) -> int:
         """Send a request and return its id.
@@ -135,15 +154,19 @@ class AsyncConnection:
         if dispatching is not None:
             dispatching.cancel()
             await asyncio.wait((dispatching,))
+        self._calls.fail_all(ConnectionResetError("the connection was closed"))  # the task may never have started
 
     async def _send(self, data: bytes) -> None:
+        self._queue(data)
+        await self._writer.drain()
+
+    def _queue(self, data: bytes) -> None:
         """Beside other open calls, send the requests of one turn of the loop together, to wake the daemon once."""
         self._unsent.append(data)
-        if len(self._answers) <= 1 or len(data) > _JOINED:
+        if len(self._calls) <= 1 or len(data) > _JOINED:
             self._flush()
         elif len(self._unsent) == 1:
             asyncio.get_running_loop().call_soon(self._flush)
-        await self._writer.drain()
 
     def _flush(self) -> None:
         unsent, self._unsent = self._unsent, []
@@ -156,16 +179,12 @@ class AsyncConnection:
         try:
             while True:
                 message = await self.receive()
-                answer = self._answers.pop(message.get("id", 0), None)
-                if answer is not None and not answer.done():
-                    answer.set_result(message)
+                self._calls.on_answer(message.get("id", 0), message)
         except (OSError, ClientError) as error:
             problem = error
         finally:
             self._writer.close()
-            for answer in self._answers.values():
-                if not answer.done():
-                    answer.set_exception(problem)
+            self._calls.fail_all(problem)
 
 
 async def _connect(path: str, timeout: float) -> socket.socket:
