@@ -50,9 +50,12 @@ class ConfigLoader:
 
         The name server may start after the cluster. Until a lookup succeeds, the last known address is used, if any.
         """
+        config = active()
+        names = resolver.host_names(config.transport)
         while True:
-            config = active()
-            names = resolver.host_names(config.transport)
+            if active() is not config:  # parsing all addresses of a large cluster takes a millisecond
+                config = active()
+                names = resolver.host_names(config.transport)
             await self._first_addresses(names - self._book.confirmed, config.ip_version)
             found = {name: ips[0] for name in names if (ips := self._book.get(name, config.ip_version))}
             if not found.items() <= self._names.items():

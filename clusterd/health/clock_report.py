@@ -1,4 +1,4 @@
-"""Reports this daemon's version and clock time to all nodes every ten seconds.
+"""Reports this daemon's version and clock time to all nodes every ten seconds, or less often (report_rate.py).
 
 Reports are sent as metrics, because metrics are stored with their arrival time. The receiver estimates the clock offset
 as the reported time minus the arrival time. The ring's delay, a millisecond in a LAN, makes this estimate too low.

@@ -1,7 +1,8 @@
 """Publishes the state of each node's links, so that every node can show the whole network.
 
 A report has one row for each path. Its size is bounded: 64 nodes with 8 links each need 5.5 KiB. A changed state is
-published within INTERVAL, and other figures, such as latencies, every REFRESH seconds.
+published within INTERVAL, and other figures, such as latencies, every REFRESH seconds. A large cluster
+multiplies both times (report_rate.py).
 """
 
 from __future__ import annotations
@@ -92,11 +93,12 @@ class LinkReport:
         self._states: list[tuple[int, int, str, bool]] = []
         self._refresh_at = 0.0
 
-    def publish_if_due(self, now: float) -> None:
-        """Publish the report if a state has changed, or after REFRESH seconds. Must be called every INTERVAL."""
+    def publish_if_due(self, now: float, slowdown: int = 1) -> None:
+        """Publish the report if a state has changed, or after `slowdown` times REFRESH seconds."""
         rows = self._rows()
         states = [(row.peer, row.link, row.state, row.active) for row in rows]
         if states != self._states or now >= self._refresh_at:
             with suppress(Refused):  # this node's other status values have used up the available space
                 self._set_value(KEY, encode(rows, self._unix_time))
-                self._states, self._refresh_at = states, now + REFRESH
+                self._states = states
+                self._refresh_at = now + slowdown * REFRESH

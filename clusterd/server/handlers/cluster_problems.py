@@ -12,6 +12,7 @@ from clusterd.control.responses.status import Problem, Status
 from clusterd.health import clock_report, device_summary, problems, sleep
 from clusterd.health.may_fail import site_problem, tolerance_problem
 from clusterd.health.problems import FailedLink, NodeReport
+from clusterd.health.report_rate import ReportRate
 from clusterd.health.stalls import StallHistory
 from clusterd.node.node import Node
 from clusterd.paths import RENAMING, moving_lease, sleep_path
@@ -32,7 +33,7 @@ REFUSED_JOIN_TIME = 900.0
 """Seconds for which a node that another program has tried to add counts as a problem, unless it joins."""
 SETTLING_TIME = 3.0
 """Seconds for which fewer nodes may fail than the votes allow before that is a problem. It is normal in a new ring."""
-_CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at the same interval
+_CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at most that often
 _ABANDONED = "the command has not finished, and the node receives no guests"
 _MAX_NAME = 63  # of a host
 
@@ -76,6 +77,7 @@ class ClusterProblems:
         self._own_onsets, self._onsets = Onsets(), Onsets()  # of this node's report, and of the whole list
         self._tolerant_at = now()  # when as much could last fail as the votes allow
         self._capacity, self._stalls = CapacityCheck(), StallHistory()
+        self._dating_rate = ReportRate(lambda: len(node.active_config.config.votes))
         self._updates = 0
         self._published = b""
         self._logged: set[str] = set()
@@ -150,9 +152,10 @@ class ClusterProblems:
             found.append(stalls)
         if unplaced := site_problem(status):
             found.append(unplaced)
+        unobserved = (self._dating_rate.slowdown - 1) * INTERVAL  # `_tolerant_at` may be that much too early
         if (fewer := tolerance_problem(status)) is None:
             self._tolerant_at = self._now()
-        elif self._now() >= self._tolerant_at + SETTLING_TIME:
+        elif self._now() >= self._tolerant_at + unobserved + SETTLING_TIME:
             found.append(fewer)
         if len(status["quorum"]["members"]) < 2:  # otherwise, `_shared` contains these links
             disabled = {row.link: row.reason or "" for row in rows if row.state == "disabled"}
@@ -201,10 +204,15 @@ class ClusterProblems:
             for line in config.warnings
         ]
         self._shared = device_summary.join_connection_problems(found, config.name_of)
-        status = self._status()  # dates the problems even if nobody asks for them
-        others = [report.onsets for member, report in reports.items() if member != node.me]
-        self._onsets.adopt(others, started=status["time"] - status["node"]["uptime_s"])
+        if self._dating_rate.tick():
+            self._date_problems([report for member, report in reports.items() if member != node.me])
         return own._replace(onsets=self._onsets.by_kind()).encode()
+
+    def _date_problems(self, others: list[NodeReport]) -> None:
+        """Note when each problem began, even if nobody asks for it. This is the most expensive part of an update."""
+        status = self._status()
+        started = status["time"] - status["node"]["uptime_s"]
+        self._onsets.adopt([report.onsets for report in others], started)
 
     def way_out(self) -> str:
         """Return advice for a caller who cannot read files because this node's store is damaged."""

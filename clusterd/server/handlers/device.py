@@ -36,9 +36,10 @@ def device_status(node: Node, unix_time: Callable[[float], float]) -> QuorumDevi
 
     unix_time: converts a time on the protocol cores' clock to Unix time.
     """
-    config, status = node.active_config.config, node.votequorum.status()
+    config = node.active_config.config
     if not config.quorum.device:
         return None
+    status = node.votequorum.status()
     shown = _OFF | {"votes": status.device_votes, "casting": status.device_counts}
     options, client = config.device, node.device.client
     if options is not None and client is not None:

@@ -1,4 +1,4 @@
-"""Publishes this host's resource usage to all nodes every ten seconds, as metrics.
+"""Publishes this host's resource usage to all nodes, as metrics.
 
 The values come from /proc. Reading them does not block, and takes about half a millisecond on the event loop. Nothing
 is written to disk. The daemon suspends its reports while another program, such as Proxmox VE's pvestatd, reports this
@@ -18,10 +18,7 @@ from pathlib import Path
 from cfs.node_status.metrics import NODE_KEY, PREFIX, NodeSample
 from transport.core import Log
 from transport.errors import Refused
-from transport.io.repeat import Repeater
 
-INTERVAL = 10.0
-"""Seconds between samples."""
 LEFT_TO_OTHERS = 60.0
 """Seconds to wait after another program's last report before resuming the daemon's own reports."""
 _KIB = 1024
@@ -100,7 +97,7 @@ def sample(before: Ticks, proc: Path = Path("/proc"), net: Path = Path("/sys/cla
 
 
 class HostMetrics:
-    """Reports this host's resource usage periodically once `start` has been called."""
+    """Reports this host's resource usage. `start` must be called first."""
 
     _log: Log
 
@@ -119,18 +116,18 @@ class HostMetrics:
         self._others = -LEFT_TO_OTHERS
         self._disabled = False
 
-    def start(self, tasks: Repeater, log: Log) -> None:
-        """Start reporting. The first report is sent after one interval and covers the CPU usage in that time."""
+    def start(self, log: Log) -> None:
+        """Take the sample from which the first report counts the CPU usage."""
         self._log = log
-        if self._sample() is not None:
-            tasks.every(INTERVAL, self._report)
+        self._sample()
 
     def on_value_set(self, key: str) -> None:
         """Suspend the daemon's own metric reports if `key` shows that a local program is reporting node metrics."""
         if key.startswith(PREFIX) and "-node" in key.split("/")[1]:
             self._others = self._loop.time()
 
-    def _report(self) -> None:
+    def report(self) -> None:
+        """Publish the current usage, with the CPU usage since the last call."""
         result = None if self._disabled else self._sample()
         if result is not None and self._loop.time() - self._others >= LEFT_TO_OTHERS:
             with suppress(Refused):  # this node's other status values have used up the available space

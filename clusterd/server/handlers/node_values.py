@@ -33,6 +33,7 @@ from clusterd.control.responses.status import (
 )
 from clusterd.health import clock_report, link_report
 from clusterd.health.link_report import LinkReport
+from clusterd.health.report_rate import ReportRate
 from clusterd.host import log
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.host_metrics import HostMetrics
@@ -67,6 +68,8 @@ class NodeValues:
         self._link_report = LinkReport(
             lambda: node.endpoint.links.path_rows(), lambda then: views.unix_time(then), self.publish
         )
+        self._host_rate = ReportRate(self._count_nodes)
+        self._link_rate = ReportRate(self._count_nodes)
         self.watchers: list[Callable[[LogEntry], None]] = []
 
     def publish(self, key: str, data: bytes) -> None:
@@ -75,15 +78,26 @@ class NodeValues:
 
     def start_reports(self, tasks: Repeater, log: Log) -> None:
         """Publish this host's metrics, clock and links regularly."""
-        self.host_metrics.start(tasks, log)
-        tasks.every(clock_report.INTERVAL, self._publish_clock, first=0)
+        self.host_metrics.start(log)
+        self._publish_clock()
+        tasks.every(clock_report.INTERVAL, self._publish_host)
         tasks.every(link_report.INTERVAL, self._publish_links, first=0)
+
+    def _publish_host(self) -> None:
+        """Publish the metrics and the clock together, so that they share a visit of the token."""
+        if self._host_rate.tick():
+            self.host_metrics.report()
+            self._publish_clock()
 
     def _publish_clock(self) -> None:
         clock_report.publish_clock(self.publish, self._own_name(), self._views.version, time.time())
 
     def _publish_links(self) -> None:
-        self._link_report.publish_if_due(self._loop.time())
+        if self._link_rate.tick():
+            self._link_report.publish_if_due(self._loop.time(), self._link_rate.slowdown)
+
+    def _count_nodes(self) -> int:
+        return len(self._node.active_config.config.votes)
 
     def _own_name(self) -> str:
         return self._name(self._node.me)

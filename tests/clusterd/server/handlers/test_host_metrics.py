@@ -61,11 +61,16 @@ def test_a_host_without_network_cards_has_no_traffic() -> None:
     assert read_traffic(NET.encode(), lambda name: False) == (0, 0)
 
 
-def test_metrics_are_reported_every_ten_seconds_unless_another_program_reports_them() -> None:
+def start(metrics: HostMetrics, clock: TimerLoop, log: SilentLog) -> None:
+    metrics.start(log)
+    clock.tasks.every(10.0, metrics.report)
+
+
+def test_metrics_are_reported_unless_another_program_reports_them() -> None:
     """The daemon resumes its reports when the other program has sent none for a minute."""
     clock, said = TimerLoop(), list[str]()
     running = HostMetrics(clock, lambda: "n1", lambda key, data: said.append(key))  # type: ignore[arg-type]
-    running.start(clock.tasks, SilentLog())
+    start(running, clock, SilentLog())
     clock.run(1035.0)
     assert said == ["rrd/pve2-node/n1"] * 3
     running.on_value_set("rrd/pve2.3-vm/100")
@@ -87,7 +92,7 @@ def test_reports_continue_after_a_refused_one() -> None:
         tries.append(key)
         raise QueueFull("full")
 
-    HostMetrics(clock, lambda: "n1", full).start(clock.tasks, SilentLog())  # type: ignore[arg-type]
+    start(HostMetrics(clock, lambda: "n1", full), clock, SilentLog())  # type: ignore[arg-type]
     clock.run(1025.0)
     assert len(tries) == 2
 
@@ -105,6 +110,6 @@ def test_without_proc_there_is_one_warning_and_no_report(monkeypatch: pytest.Mon
 
     monkeypatch.setattr(host_metrics, "sample", hidden)
     clock = TimerLoop()
-    HostMetrics(clock, lambda: "n1", lambda key, data: None).start(clock.tasks, Log())  # type: ignore[arg-type]
+    start(HostMetrics(clock, lambda: "n1", lambda key, data: None), clock, Log())  # type: ignore[arg-type]
     clock.run(2000.0)
     assert len(lines) == 1 and "/proc/stat" in lines[0]
