@@ -19,6 +19,7 @@ from clusterd.control.codes import MAX_LAB_DELAY
 from clusterd.lab import actions, layout, waiting
 from clusterd.lab.layout import Lab
 from clusterd.text import plural
+from transport.ids import MAX_RING_MEMBERS
 
 _STATUS_TIMEOUT = 0.5  # seconds to wait for each daemon's status
 _SIDE = "node ids, sites or `arbiter`, separated by commas, or `all`"
@@ -29,7 +30,7 @@ def _votes(text: str) -> list[int]:
 
 
 def _sites(text: str) -> str:
-    if not re.fullmatch("[A-Za-z]{1,32}", text):
+    if not re.fullmatch("[A-Za-z]+", text) or len(text) > MAX_RING_MEMBERS:
         raise ValueError("expected one letter for each node, such as AAABB")
     return text
 
@@ -50,7 +51,13 @@ _timeout = click.option(
 
 
 @command
-@argument("count", "number of nodes, 1 to 32; default: 3", number(1, 32), metavar="N", required=False)
+@argument(
+    "count",
+    f"number of nodes, 1 to {MAX_RING_MEMBERS}; default: 3",
+    number(1, MAX_RING_MEMBERS),
+    metavar="N",
+    required=False,
+)
 @click.option("--links", metavar="L", type=number(1, 8), default=2, help="number of links, 1 to 8; default: 2")
 @click.option("--base", metavar="B", type=number(1, 254), help="use addresses 127.B.LINK.NODE; default: 77 or higher")
 @click.option(

@@ -103,7 +103,7 @@ def test_every_word_of_the_previous_version_works():
         ("fs put a --timeout nan", "--timeout: invalid value 'nan': expected a number of seconds, greater than 0"),
         ("expected 0", "N: invalid value '0': expected a whole number from 1"),
         ("expected 2.5", "N: invalid value '2.5'"),
-        ("lab up 33", "N: invalid value '33': expected a whole number from 1 to 32"),
+        ("lab up 65", "N: invalid value '65': expected a whole number from 1 to 64"),
         ("lab up --links 9", "--links: invalid value '9': expected a whole number from 1 to 8"),
         ("lab up --votes 1,x", "--votes: invalid value '1,x'"),
         ("lab kill", "lab kill: missing argument N"),
