@@ -17,7 +17,7 @@ Turns = Generator[None, None, T]
 
 ENTRIES = 125  # entries added to a tree, or records added to a log, per turn; about 0.5 ms at 2.3 GHz
 VISITED = 400  # entries or other objects visited or freed per turn
-APPLIED = 60  # small operations applied per turn
+APPLIED = 48  # small operations applied per turn; about 3 ms at 2 GHz, with the answers to their clients
 SENT = 16  # maximum number of items per chunk of a transfer
 ARRIVING = 32  # a transfer pauses while this many of its items are in flight, because all may arrive at once
 TRANSFERRED = 48  # small items of a transfer sent per turn; the token's holder receives its own chunks at once

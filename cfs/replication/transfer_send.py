@@ -42,6 +42,7 @@ from cfs.tree.digest import DIGEST_BYTES, MAX_ENTRY, bucket_of, encode_entry
 from cfs.tree.entries import Entry, StateImage
 from cfs.tree.entry_table import drain
 from cfs.tree.operations import ID_BYTES, RESULT_BYTES
+from cfs.tree.outcome_table import make_table
 from cfs.tree.state import TreeState
 from transport.codec import Writer
 
@@ -50,7 +51,7 @@ MAX_ITEM = max(MAX_ENTRY, MAX_LINEAGE) + 4096
 ITEM = struct.Struct("!IB")
 OUTCOME_BYTES = ID_BYTES + RESULT_BYTES
 _BYTES_PER_ITEM = 1024  # bytes that cost as much to transfer as one small item
-_BATCH = 16  # outcomes or dropped digests per item
+_BATCH = 2  # outcomes or dropped digests per item; together they cost the receiver about as much as one entry
 
 
 class Item(IntEnum):
@@ -189,7 +190,7 @@ class TransferSender:
         drop = sorted(have)
         for first in range(0, len(drop), _BATCH):
             yield Item.DROP, b"".join(drop[first : first + _BATCH])
-        outcomes = iter(image.outcomes.items())
+        outcomes = make_table(image.outcomes).each_outcome()
         while batch := b"".join(ident + result for ident, result in islice(outcomes, _BATCH)):
             yield Item.OUTCOME, batch
         for ident, staged in image.staging.items():

@@ -21,13 +21,18 @@ class OutcomeTable(Mapping[bytes, bytes]):
         self._expired_up_to = -1
 
     def __len__(self) -> int:
-        return sum([len(part) for part in self._parts]) - self._count_expired()
+        return PART * len(self._last_indexes) + len(self._parts[-1]) - self._count_expired()
 
     def __iter__(self) -> Iterator[bytes]:
+        for ident, _ in self.each_outcome():
+            yield ident
+
+    def each_outcome(self) -> Iterator[tuple[bytes, bytes]]:
+        """Iterate over the ids with their outcomes. This is faster than `items`."""
         for part in self._parts:
             for ident, result in part.items():
                 if index_of(result) > self._expired_up_to:
-                    yield ident
+                    yield ident, result
 
     def __getitem__(self, ident: bytes) -> bytes:
         result = self.find(ident)
