@@ -56,6 +56,7 @@ class Agent:
         self._members: tuple[int, ...] = ()
         self._joined = False
         self._steady_at = 0
+        self._longest = (0, "")
         self._deliver: Callable[[int, int, int, bytes], None] | None = None
         # Bound by the directory's descriptor, because the kernel limits a path to 107 bytes.
         self._wakes = f"/proc/self/fd/{os.open(os.environ['BENCH_WAKES'], os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)}"
@@ -90,10 +91,14 @@ class Agent:
         """Return what has happened beside the deliveries.
 
         steady_at: CLOCK_MONOTONIC ns of the first delivery at which the store had caught up; 0 if there was none.
-        longest:   nanoseconds and name of the longest callback since the last call; (0, "") without BENCH_TIMED.
+        longest:   nanoseconds and name of the longest callback, from the previous call to the end of the last
+                   measurement; (0, "") without BENCH_TIMED.
         """
-        longest = self._loop.take_longest() if isinstance(self._loop, TimedLoop) else (0, "")
-        return {"steady_at": self._steady_at, "longest": longest}
+        self._take_longest()  # the agent has packed its results since then
+        return {"steady_at": self._steady_at, "longest": self._longest}
+
+    def _take_longest(self) -> tuple[int, str]:
+        return self._loop.take_longest() if isinstance(self._loop, TimedLoop) else (0, "")
 
     # -- the group -------------------------------------------------------------------------------------------
 
@@ -199,6 +204,7 @@ class Agent:
             async with asyncio.timeout((until - time.monotonic_ns()) / 1e9 if until else None):
                 await done
         alarm.close()
+        self._longest = self._take_longest()
         self._deliver = self._on_wake = None
         arrays = {"sent_seq": sent_seq, "due_at": due_at, "sent_at": sent_at, "got_seq": got_seq, "got_at": got_at}
         return {name: values.tobytes() for name, values in arrays.items()}

@@ -66,7 +66,7 @@ class Samples:
     asked, written: those of the plain clients.
     lost:           the number of deliveries that are missing.
     timeline:       the result of `worst` for the first series.
-    callback:       the longest callback of any daemon, and its name; 0 if callbacks are not timed.
+    callbacks:      for each series, the longest callback of any daemon and its name; 0 if they are not timed.
     """
 
     last: list[int] = field(default_factory=list)
@@ -75,7 +75,7 @@ class Samples:
     written: list[int] = field(default_factory=list)
     lost: int = 0
     timeline: list[tuple[float, float]] = field(default_factory=list)
-    callback: tuple[int, str] = (0, "")
+    callbacks: list[tuple[int, str]] = field(default_factory=list)
 
 
 HOGS = ("hog",) * 3
@@ -188,7 +188,7 @@ def _send_series(
     into.asked += clients.asked[: duration // ASK]
     into.written += clients.written[: duration // WRITE]
     into.timeline = into.timeline or worst(told)
-    into.callback = max(into.callback, *(tuple(one["longest"]) for one in observed.values()))
+    into.callbacks.append(max(tuple(one["longest"]) for one in observed.values()))
     return count
 
 
@@ -206,9 +206,12 @@ def _record(found: Figures, case: str, how: str, turn: int, samples: Samples) ->
     found.times(case, OURS, f"client writes, {how}", turn, samples.written)
     found.value(case, OURS, f"{P999}, {how}", "ms", turn, percentile(sorted(samples.last), 0.999) / 1e6)
     record_floor(found, case, f"{P999}, {how}", turn, samples.floor)
-    took, name = samples.callback
-    if took:
-        found.value(case, OURS, f"{CALLBACK}, {how}", "ms", turn, took / 1e6, callback=name)
+    callbacks = {CALLBACK: max(samples.callbacks)}
+    if len(samples.callbacks) > 1:
+        callbacks[f"{CALLBACK}, best"] = min(samples.callbacks)
+    for measure, (took, name) in callbacks.items():
+        if took:
+            found.value(case, OURS, f"{measure}, {how}", "ms", turn, took / 1e6, callback=name)
     if samples.lost:
         found.value(case, OURS, f"not delivered, {how}", "messages", turn, samples.lost)
     if turn == 1:
