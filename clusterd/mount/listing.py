@@ -18,6 +18,9 @@ from clusterd.mount.nodes import Inode
 _BLOCK = 4096
 _LISTINGS = 16  # listings cached for the next program that opens the directory
 _PAGES_BYTES = 100  # bytes of cached replies per entry, enough for reading the whole directory once
+_FIRST_PAGE_BYTES = 1024
+"""Limit for the first page, which the kernel always requests with attributes (READDIRPLUS_AUTO). They are expensive,
+and most listings do not use them. The kernel requests them for later pages only if the program has used the first."""
 
 
 def _open_directory(core: Core, request: Request, body: requests.OpenDirectory) -> None:
@@ -66,7 +69,8 @@ def _read_directory(core: Core, request: Request, body: requests.ReadDirectory) 
     if not body.plus and (answer := listed.pages.get(key)) is not None:
         core.out.append(replies.content(request.unique, answer))
         return
-    page = DirectoryPage(body.size, body.plus)
+    is_speculative = body.plus and body.offset == 0
+    page = DirectoryPage(min(body.size, _FIRST_PAGE_BYTES) if is_speculative else body.size, body.plus)
     place, room = body.offset, True
     own = core.ownership.file_attributes(here, here.file, 0, here.file.mtime)
     while room and place < 2:

@@ -14,7 +14,7 @@ from clusterd.mount.fuse import requests
 from clusterd.mount.fuse.replies import Opened
 from tests.cfs.building import mkdir, mv, put, rm
 from tests.clusterd.mount.daemon import Mount, Store
-from tests.clusterd.mount.kernel_model import Call
+from tests.clusterd.mount.kernel_model import Ask, Call
 
 ME, OTHER = 7, 8  # processes
 
@@ -112,6 +112,22 @@ def test_a_directory_that_is_read_often(store: Store) -> None:
     assert names() == [*before, "new"]
     mount.run(ME, mount.close(ME, new))
     assert names() == [*before, "new"]
+
+
+@pytest.mark.parametrize("length", [3, 255])
+def test_the_first_page_with_attributes_is_short_but_never_empty(store: Store, length: int) -> None:
+    """The kernel requests it for every listing, even if the program uses no attributes."""
+    mount = store.mount()
+    names = [f"{number:0{length}}" for number in range(50)]
+    store.done(*(put(f"dir/{name}", b"") for name in names))
+    inode, handle = mount.run(ME, mount.opendir("dir"))
+
+    def first_page() -> Call[bytes]:
+        return (yield Ask(inode.node, requests.ReadDirectory(handle, 0, 32768, plus=True)))
+
+    page = mount.run(ME, first_page())
+    assert len(page) <= 1024 and names[0].encode() in page
+    assert mount.run(ME, mount.readdir(inode, handle)) == [*names, "inside"]
 
 
 def test_a_directory_read_after_a_change(store: Store) -> None:
