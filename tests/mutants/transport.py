@@ -385,6 +385,15 @@ MUTANTS: list[Mutant] = [
         harness="test:transport/link/test_trains.py",
     ),
     Mutant(
+        "trouble-floods-a-large-cluster",
+        "transport/link/path.py",
+        "max(_STEADY_GAP, self.timing.ping_interval / 2)",
+        "_STEADY_GAP",
+        "L1",
+        "The pings of a large cluster that starts overload its hosts, however long the token timeout is.",
+        harness="test:transport/link/test_figures.py",
+    ),
+    Mutant(
         "failures-have-no-effect",
         "transport/totem/hold_downs.py",
         "        again = self._failures.get(node, 0) - 1\n",

@@ -31,7 +31,7 @@ from transport.link.restore_detector import RestoreDetector
 from transport.link.trains import TrainCheck
 
 NEVER = math.inf
-_STEADY_GAP = 0.24  # seconds between the additional pings of a large cluster, which needs them with a long `token`
+_STEADY_GAP = 0.24  # least seconds between the additional pings of a large cluster (see `Path._steady_gap`)
 _PROBE_INTERVAL = 0.1  # longest ping interval while the path MTU is being probed
 _SLOW_AFTER, _SLOW_EVERY = 10.0, 0.25  # a path that has been down and silent for 10 s is pinged every 0.25 s
 _HOLD_FIRST, _HOLD_MAX, _HOLD_FORGET = 0.5, 5.0, 30.0  # hold-down before traffic returns; reset after 30 s of uptime
@@ -225,7 +225,15 @@ class Path:
         return self.mtu.is_probing(now) or (self.up and self.trains.in_progress)
 
     def _probe_interval(self) -> float:
-        return min(self.timing.ping_interval, _STEADY_GAP) if self.timing.steady else _PROBE_INTERVAL
+        return min(self.timing.ping_interval, self._steady_gap()) if self.timing.steady else _PROBE_INTERVAL
+
+    def _steady_gap(self) -> float:
+        """Return the seconds between pings in a large cluster while this path comes up, or its MTU is probed.
+
+        That happens to all paths at once when a cluster starts. A long interval was chosen because the hosts cannot
+        afford more, so trouble at most doubles the rate.
+        """
+        return max(_STEADY_GAP, self.timing.ping_interval / 2)
 
     def _next_tick(self, now: float, busy: bool = False) -> float:
         """Return the time of the next tick.
@@ -236,7 +244,7 @@ class Path:
         if busy:
             interval = min(interval, self._probe_interval())
         elif not self.up and self.timing.steady and self.is_receiving(now):
-            interval = min(interval, _STEADY_GAP)
+            interval = min(interval, self._steady_gap())
         elif not self.up and now - self.since > _SLOW_AFTER and not self.is_receiving(now):
             interval = max(interval, _SLOW_EVERY)
         offset = self._phase * interval
@@ -376,7 +384,7 @@ class Path:
         self.down_by_refusal = False
         if not ping.receiving and self._pongs_in_row == 0:
             self.reason, self.reason_until = self._one_way_reason(), now + _REASON_LIFE
-        if now - self._ping_sent_at > (_STEADY_GAP if self.timing.steady else self.timing.ping_interval / 2):
+        if now - self._ping_sent_at > (self._steady_gap() if self.timing.steady else self.timing.ping_interval / 2):
             self.ping_now(now)
         self._try_up(now)
 

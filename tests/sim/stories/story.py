@@ -55,6 +55,7 @@ class Story:
         arbiter: ArbiterSetup = DEFAULT,
         guests: int = 0,
         sites: Sites = NO_SITES,
+        token: float | None = None,
         **quorum: Any,
     ) -> StoryCluster:
         """Create a cluster of `nodes` machines, all stopped.
@@ -65,13 +66,14 @@ class Story:
         quiet:        see Plan.
         arbiter:      casts the votes of the quorum device, if there is one.
         guests:       the number of protected guests (tests/sim/guests/load.py).
+        token:        totem.token in seconds, instead of the default.
         quorum:       further fields of QuorumOptions.
         """
         assert self.play is None, "one story, one cluster"
         all_votes = {node: (votes or {}).get(node, 1) for node in range(1, nodes + 1)}
         plan = plan_of(self.name, all_votes, QuorumOptions(votes=all_votes, **quorum), links, administered, confirm)
         plan = replace(plan, quiet=quiet, settings=replace(plan.settings, arbiter=arbiter), sites=sites)
-        plan = replace(plan, guests=guests)
+        plan = replace(plan, guests=guests, settings=replace(plan.settings, token=token or plan.settings.token))
         self.play = StoryCluster(Stage(plan, self._watched, self._echo), self.fork)
         self.play.stage.workload.stop()
         return self.play

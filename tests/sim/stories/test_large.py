@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.sim.stories.story import Story
-from transport.config import MANY_NODES
+from transport.config import LONGEST_PING_INTERVAL, MANY_NODES
 
 
 @pytest.mark.full
@@ -28,3 +28,20 @@ def test_a_large_cluster_loses_a_node_and_splits(story: Story) -> None:
     s.heal()
     s.converges()
     assert s.visible(first) == s.visible(second) == set(range(1, count + 1))
+
+
+@pytest.mark.full
+def test_a_large_cluster_with_a_long_token_takes_a_node_back_in_time(story: Story) -> None:
+    """Its pings are rare even while a path comes up, but L1 allows for three ping intervals."""
+    count = MANY_NODES + 1
+    token = 20.0
+    within = 3.0 + 3 * LONGEST_PING_INTERVAL * token
+    everyone = set(range(1, count + 1))
+    s = story(count, token=token)
+    s.start(*sorted(everyone))
+    s.until(lambda: s.rings() == [everyone] and s.writable(1), "one ring", within=within + token)
+    s.split([1], sorted(everyone - {1}))
+    s.until(lambda: s.ring(2) == everyone - {1} and s.writable(2), "a ring without node 1", within=2 * token)
+    written = s.acked(2, "x")
+    s.heal()
+    s.until(lambda: s.rings() == [everyone] and s.visible(written) == everyone, "node 1", within=within)

@@ -116,3 +116,14 @@ def test_steady_pings_keep_their_interval(trouble: str) -> None:
     net.run(2.4)
     pings = [send for _, node, send in net.log if (node, send.peer, send.payload[0]) == (1, 2, PING)]
     assert 19 <= len(pings) <= 22
+
+
+@pytest.mark.parametrize("trouble", ["one way", "small MTU"])
+def test_trouble_at_most_doubles_the_pings_of_a_large_cluster_with_a_long_token(trouble: str) -> None:
+    """With four pings a second on each path, 56 daemons on two cores never recovered from their start."""
+    net = Net(3, timing={"ping_interval": 4.0, "ping_timeout": 10.0, "steady": True})
+    net.lost = lambda sender, receiver, link: trouble == "one way" and (sender, receiver) == (1, 2)
+    net.mtu = lambda sender, receiver, link: 1300 if trouble == "small MTU" else 65535
+    net.run(40.0)
+    pings = [send for _, node, send in net.log if (node, send.peer, send.payload[0]) == (1, 2, PING)]
+    assert 10 <= len(pings) <= 22
