@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from tests.sim.cases import Case
 from tests.sim.run import run_plan
 from tests.sim.runs import failure_lines
+from transport.ids import MAX_RING_MEMBERS
 
 SEEDS = [
     0x1000,
@@ -43,3 +46,14 @@ def test_the_seeds_draw_different_clusters() -> None:
     assert {len(plan.nodes) for plan in plans} >= {1, 2, 3, 4, 5}
     assert 3 <= sum(bool(plan.settings.quorum.device) for plan in plans) <= len(plans) - 3
     assert len({fault.kind for plan in plans for fault in plan.faults}) >= 20
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1200)  # it takes three minutes
+def test_all_promises_hold_in_the_largest_cluster() -> None:
+    """A stored run with a partition, a node that keeps crashing, and one that leaves."""
+    case = Case(file=Path(__file__).with_name("largest.json"))
+    plan = case.plan()
+    assert len(plan.nodes) == MAX_RING_MEMBERS
+    report = run_plan(plan)
+    assert report.failure is None, "\n".join(failure_lines(report, case))

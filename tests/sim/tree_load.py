@@ -22,6 +22,7 @@ RATE = 4.0  # starts of such operations per second
 ROOT = "t"
 FILES, DIRECTORIES = 5, 3
 FILE_BYTES = 8000  # at least the size of register values, so that limits set here never refuse those
+LIMITED_NODES = 32  # larger clusters keep the default limits, because their corosync.conf may exceed FILE_BYTES
 KINDS = {
     "parents": 3,
     "make": 4,
@@ -80,6 +81,8 @@ class TreeLoad:
             return
         node = self._random.choice(self._plan.nodes)
         kind = self._random.choices(list(KINDS), list(KINDS.values()))[0]
+        if kind == "limits" and len(self._plan.nodes) > LIMITED_NODES:
+            kind = "make"
         for name, operation in draw(self._random, kind):
             if self._servers[node].can_connect():
                 self._workload.send(name, operation, node)
