@@ -94,6 +94,12 @@ class NodeReport(NamedTuple):
     onsets: Mapping[str, float] = MappingProxyType({})
     lossy: tuple[tuple[int, int], ...] = ()
 
+    def outline(self) -> object:
+        """Return a value that is equal for reports that differ only in their texts and times."""
+        links = [(failed.link, failed.peer) for failed in self.links]
+        kinds = [(one["code"], one["node"], one["severity"]) for one in self.problems]
+        return links, kinds, self.restart, self.fencing, self.lossy
+
     def encode(self) -> bytes:
         """Encode the report for publishing to the other nodes. The result is empty if there is nothing to report."""
         if self == NodeReport():

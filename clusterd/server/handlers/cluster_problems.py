@@ -33,6 +33,11 @@ REFUSED_JOIN_TIME = 900.0
 """Seconds for which a node that another program has tried to add counts as a problem, unless it joins."""
 SETTLING_TIME = 3.0
 """Seconds for which fewer nodes may fail than the votes allow before that is a problem. It is normal in a new ring."""
+DETAILS_DELAY = 10.0
+"""Seconds for which new texts and onsets wait, for each step of the slowdown in a large cluster (report_rate.py).
+
+Texts count seconds, and the onsets change on all nodes with each problem of any node. If every node published them at
+once, a problem that is caused by load would add enough load to last."""
 _CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at most that often
 _ABANDONED = "the command has not finished, and the node receives no guests"
 _MAX_NAME = 63  # of a host
@@ -79,7 +84,9 @@ class ClusterProblems:
         self._capacity, self._stalls = CapacityCheck(), StallHistory()
         self._dating_rate = ReportRate(lambda: len(node.active_config.config.votes))
         self._updates = 0
-        self._published = b""
+        self._published = NodeReport()
+        self._published_at = now()
+        self._reports: dict[bytes, NodeReport] = {}  # those of the other members, by their encoded form
         self._logged: set[str] = set()
 
     def start(self, tasks: Repeater, set_value: Callable[[str, bytes], None], log: Log) -> None:
@@ -90,15 +97,22 @@ class ClusterProblems:
         tasks.every(INTERVAL, lambda: self._publish(set_value, log), first=0)
 
     def _publish(self, set_value: Callable[[str, bytes], None], log: Log) -> None:
-        data = self.update()
-        if data != self._published:
+        report = self.update()
+        if self._is_worth_publishing(report):
             with suppress(Refused):  # this node's other status values have used up the available space
-                set_value(problems.KEY, data)
-                self._published = data
+                set_value(problems.KEY, report.encode())
+                self._published = report
+                self._published_at = self._now()
         for text in [one["text"] for one in self._shared if one["code"] == "node_cloned"]:
             if text not in self._logged:
                 self._logged.add(text)
                 log.warning(f"duplicates: {text}")
+
+    def _is_worth_publishing(self, report: NodeReport) -> bool:
+        if report.outline() != self._published.outline():
+            return True
+        delay = (self._dating_rate.slowdown - 1) * DETAILS_DELAY
+        return self._now() >= self._published_at + delay and report.encode() != self._published.encode()
 
     def set_own(self, check: str, problem: Problem | None) -> None:
         """Set the problem that one check has found on this node. Pass None to clear it."""
@@ -170,17 +184,14 @@ class ClusterProblems:
         found = problems.postpone_fixes([*found, *shared], status)
         return self._onsets.date(problems.sort_problems(found), status["time"])
 
-    def update(self) -> bytes:
-        """Update the list of problems. Return this node's encoded report for the other nodes."""
+    def update(self) -> NodeReport:
+        """Update the list of problems. Return this node's report for the other nodes."""
         node, config = self._node, self._node.active_config.config
         members = node.configuration.members if node.configuration is not None else (node.me,)
         own = self._own_report(members)
-        reports = {node.me: own}
+        reports = {node.me: own} | self._read_reports([member for member in members if member != node.me])
         found: list[Problem] = []
         for member in members:
-            if member != node.me and (value := node.node_status.get_value(member, problems.KEY)) is not None:
-                reports[member] = NodeReport.decode(value.data)
-            reports.setdefault(member, NodeReport())
             if (reason := node.node_status.get_value(member, problems.FIREWALL_KEY)) is not None:
                 found.append(
                     problems.firewall_problem(member, config.name_of(member), reason.data.decode(errors="replace"))
@@ -206,7 +217,18 @@ class ClusterProblems:
         self._shared = device_summary.join_connection_problems(found, config.name_of)
         if self._dating_rate.tick():
             self._date_problems([report for member, report in reports.items() if member != node.me])
-        return own._replace(onsets=self._onsets.by_kind()).encode()
+        return own._replace(onsets=self._onsets.by_kind())
+
+    def _read_reports(self, members: list[int]) -> dict[int, NodeReport]:
+        """Return the reports of these members. Only those that have changed are decoded."""
+        known = self._reports
+        self._reports = {}
+        found = {}
+        for member in members:
+            value = self._node.node_status.get_value(member, problems.KEY)
+            data = b"" if value is None else value.data
+            found[member] = self._reports[data] = known[data] if data in known else NodeReport.decode(data)
+        return found
 
     def _date_problems(self, others: list[NodeReport]) -> None:
         """Note when each problem began, even if nobody asks for it. This is the most expensive part of an update."""

@@ -21,7 +21,7 @@ from clusterd.health import clock_report, link_report, problems, running_version
 from clusterd.host import log
 from clusterd.node.node import Node
 from transport.errors import BadArgument, Refused
-from transport.ids import NodeId
+from transport.ids import MAX_LINKS, NodeId
 
 
 class SpecialFiles:
@@ -118,7 +118,7 @@ class SpecialFiles:
         if reported is not None:
             return reported.data.decode(errors="replace")
         resolved = self._node.active_config.resolve
-        return next((resolved[key][0] for key in sorted(resolved) if key[0] == node), None)
+        return next((resolved[node, link][0] for link in range(MAX_LINKS) if (node, link) in resolved), None)
 
     def _guests(self) -> str:
         replica, version = self._node.replica, self._versions.guests

@@ -285,7 +285,7 @@ def test_all_nodes_show_a_failed_link():
         for _ in range(count):
             memory.run(1.0)
             for node, view in views.items():
-                own, report = memory.hosts[node].node, view.problems.update()
+                own, report = memory.hosts[node].node, view.problems.update().encode()
                 memory.run_action(node, partial(own.set_value, problems.KEY, report, memory.now))
 
     seconds(2)

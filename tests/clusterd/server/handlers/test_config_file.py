@@ -10,7 +10,6 @@ import pytest
 from cfs.errors import Conflict, Denied, NoSuchEntry
 from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests.files import Part
-from clusterd.health.problems import NodeReport
 from clusterd.paths import CONFIGURATION
 from clusterd.server.handlers import cluster_problems
 from tests.clusterd.memory import MemoryCluster, config_text
@@ -299,8 +298,8 @@ async def test_a_refused_node_is_a_problem_for_a_while(monkeypatch: pytest.Monke
     node = b"nodelist {\n  node {\n  name: n4\n  nodeid: 4\n  ring0_addr: 10.0.0.4\n  }\n"
     with pytest.raises(ConfigRefused):
         await socket.put(CONFIGURATION, SECOND.replace(b"nodelist {\n", node))
-    (problem,) = NodeReport.decode(socket.views.problems.update()).problems
+    (problem,) = socket.views.problems.update().problems
     assert problem["text"] == "another program tried to add n4, which only clusterctl can do"
     assert problem["fix"] == "on n4: clusterctl join 10.0.0.2"
     memory.run(1.0)
-    assert not NodeReport.decode(socket.views.problems.update()).problems
+    assert not socket.views.problems.update().problems

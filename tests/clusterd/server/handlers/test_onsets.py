@@ -75,7 +75,7 @@ def test_all_members_show_when_a_node_went_offline():
         for _ in range(count):
             memory.run(1.0)
             for node, view in views.items():
-                own, report = memory.hosts[node].node, view.problems.update()
+                own, report = memory.hosts[node].node, view.problems.update().encode()
                 memory.run_action(node, partial(own.set_value, problems.KEY, report, memory.now))
 
     memory.kill(3)

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 
-from clusterd.health import link_report
+from clusterd.health import link_report, problems
 from clusterd.health.report_rate import ReportRate
 from clusterd.server.handlers.context import HandlerContext
 from clusterd.server.handlers.node_values import NodeValues
@@ -62,3 +62,27 @@ def test_the_status_is_computed_less_often_without_a_client(nodes: int, count: i
         for _ in range(8):
             views.problems.update()
     assert status.call_count == count
+
+
+@pytest.mark.parametrize(("nodes", "count"), [(3, 40), (64, 2)])
+def test_a_new_problem_is_published_at_once_but_its_changing_text_rarely(nodes: int, count: int) -> None:
+    memory = MemoryCluster(1, config_text(nodes))
+    views = views_of(memory, memory.hosts[1].node)
+    published: list[bytes] = []
+
+    def update() -> None:
+        memory.run(1.0)
+        views.problems._publish(lambda _key, data: published.append(data), SilentLog())
+
+    for _ in range(5):
+        update()
+    published.clear()
+    for seconds in range(40):
+        views.problems.set_own("disk", problems.warning("disk", 1, f"silent for {seconds} s", None, code="disk_slow"))
+        update()
+        assert published
+    assert len(published) == count
+
+    views.problems.set_own("disk", None)
+    update()
+    assert not problems.NodeReport.decode(published[-1]).problems
