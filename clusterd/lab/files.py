@@ -12,6 +12,12 @@ from transport.ids import FIRST_PORT
 AUTHKEY_BYTES = 128
 MTU = 1500  # the loopback interface would carry 64 KiB and hide fragmentation
 
+CROWDED_NODES = 32
+CROWDED_SETTINGS = ["totem.token=20000", "system.sched_rr=no"]
+"""The defaults of a lab with more than CROWDED_NODES nodes, whose daemons keep all processors busy while they start.
+
+With real-time priority they would starve each other's disk threads, and the rest of the host."""
+
 Section = dict[str, str]
 
 
@@ -75,7 +81,8 @@ def configuration(lab: Lab, identities: dict[int, bytes]) -> str:
 
     identities: node id -> public key, 32 bytes.
     """
-    settings = Settings(lab.settings)
+    defaults = CROWDED_SETTINGS if len(lab.ids) > CROWDED_NODES else []
+    settings = Settings([*defaults, *lab.settings])
     lines: list[str] = []
     totem = settings.with_defaults(
         "totem",

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
 
 _POLL = 0.05  # seconds between two rounds of queries
-_POLL_PER_NODE = 0.01  # the same in a large lab, whose daemons would otherwise be busy with their answers
+_POLL_PER_NODE = 0.05  # further seconds for each node above _FEW_NODES; the daemons would be busy with their answers
+_FEW_NODES = 9
 _STABLE_AFTER = 1.0  # seconds a ring must last if its members cannot be predicted
 _UNREACHABLE_AFTER = 3.0  # seconds a ring must last before a node counts as unreachable without a cut
 _STORE_TIMEOUT = 2.0  # seconds for a synced store to become writable; on a full disk it never does
@@ -200,7 +201,7 @@ def _wait_until(
 
 
 def _pause(deadline: float, lacking: str, lab: Lab) -> None:
-    seconds = max(_POLL, _POLL_PER_NODE * len(lab.ids))
+    seconds = _POLL + _POLL_PER_NODE * max(0, len(lab.ids) - _FEW_NODES)
     if not Deadline(deadline - time.monotonic()).sleep(seconds):
         hint = "cuts are active" if layout.read_json(lab.cuts_file) else lab.command("status")
         raise Timeout(f"not ready in time: {lacking}", hint)

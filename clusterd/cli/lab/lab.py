@@ -92,7 +92,11 @@ def up(
     no_wait: bool,
     timeout: float,
 ) -> None:
-    """Start a cluster of N nodes and wait until it is ready."""
+    """Start a cluster of N nodes and wait until it is ready.
+
+    More than 32 nodes get a token timeout of 20 s and no real-time priority. They need about 100 MiB each, and minutes
+    to start: add --timeout 300.
+    """
     started = time.monotonic()
     deadline = started + timeout
     progress = _progress(ui)
