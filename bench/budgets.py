@@ -19,7 +19,7 @@ CALLBACK = "longest callback"
 """The processor time for which one callback blocks a daemon's event loop.
 
 A virtual machine also counts some pauses of its host as processor time. A long callback of the daemon returns in every
-catch-up, but those pauses do not. So the best catch-up is judged, and the worst one is shown."""
+catch-up, but those pauses do not. So the best catch-up is judged. The results have the worst one too."""
 FLOOR = "floor"
 """The subject that shows what the machine permits. For p99.9, it is a bare token at the same time."""
 ABOVE_FLOOR = 3.0
@@ -117,7 +117,6 @@ BUDGETS: Sequence[Budget] = (
     _jitter("many watchers", "watcher storm"),
     _jitter("a node catches up", "full state transfer"),
     _value(f"{CALLBACK}, best catch-up", ("jitter", "full state transfer", f"{CALLBACK}, best, real-time"), "ms", 4.0),
-    _value(f"{CALLBACK}, worst catch-up", ("jitter", "full state transfer", f"{CALLBACK}, real-time"), "ms", None),
     *(
         _value(f"messages of {size}", ("throughput", size, "delivered"), "messages/s", 3.0, "corosync")
         for size in ("64 B", "1600 B", "200 kB")

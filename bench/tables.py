@@ -90,7 +90,7 @@ def verdict_lines(verdicts: Sequence[Verdict]) -> list[str]:
         worst = max(tails, key=lambda one: (not one.met, one.ours.most))
         slow = f", within {ABOVE_FLOOR:g} ms of this machine's floor" if worst.ours.most > 5 else ""
         lines += [f"The budget of 5 ms {f'holds{slow}' if worst.met else 'is MISSED'}."]
-        lines += [f"Worst: {worst.budget.work}, {_quantity(worst.ours.most, 'ms')}.", ""]
+        lines += [f"Worst: {worst.budget.work}, {_quantity(worst.ours.most, 'ms')}."]
     rows = [["work", "clusterd", "peer", "", "ratio", ""]] if verdicts else []
     for one in verdicts:
         unit, ratio = one.budget.what.unit, number(one.ratio.median) if one.ratio else ""

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from clusterd.client import Conflict, Denied, Failed, NotFound, Timeout, UsageError
+from clusterd.config.schema import NodeSelector, load_config
 from clusterd.lab import actions, addresses, cuts, files, layout, process
 from clusterd.lab.layout import Lab
 
@@ -166,8 +167,6 @@ def test_files_of_a_node(lab: Lab):
 
 def test_configuration_is_valid(lab: Lab):
     """The configuration is valid, with the lab's votes, addresses, identities, ports and MTU."""
-    from clusterd.config.schema import NodeSelector, load_config
-
     lab.settings = ["totem.token=1500", "totem.interface.1.knet_link_priority=7", "quorum.wait_for_all=1"]
     identities = {ident: bytes([ident]) * 32 for ident in lab.ids}
     config = load_config(files.configuration(lab, identities).encode(), NodeSelector(node="n2"), "corosync.conf")
@@ -267,3 +266,14 @@ def test_a_command_gives_up_on_a_lab_that_stays_locked(lab: Lab, monkeypatch: py
     monkeypatch.setattr(layout, "LOCK_TIMEOUT", 0.0)
     with layout.locked("busy"), pytest.raises(Timeout, match="another command"), layout.locked("busy"):
         pass
+
+
+@pytest.mark.parametrize(
+    ("nodes", "settings", "token", "is_realtime"),
+    [(32, [], 0.6, True), (33, [], 20.0, False), (64, ["totem.token=5000", "system.sched_rr=yes"], 5.0, True)],
+)
+def test_a_crowded_lab_has_other_defaults(nodes: int, settings: list[str], token: float, is_realtime: bool):
+    lab = Lab("big", "/nowhere", {"base": 77, "nodes": nodes, "links": 2, "votes": [1] * nodes, "set": settings})
+    text = files.configuration(lab, {ident: bytes([ident]) * 32 for ident in lab.ids})
+    config = load_config(text.encode(), NodeSelector(id=1))
+    assert (config.transport.totem.token, config.realtime) == (token, is_realtime)
