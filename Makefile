@@ -49,7 +49,7 @@ help:
 	@echo "make speed        measure the simulator's speed, interpreted and compiled"
 	@echo "make stories      run scripted scenarios, and lose each message and crash at each step of a membership change (NAMES=)"
 	@echo "make mutants      insert known bugs and check that the tests find each of them (NAMES= REFRESH=1 EVERY=1)"
-	@echo "make bench        measure clusterd beside corosync and etcd, if installed; ten minutes (SUITES= FULL=1 BUDGET=1 COMPARE=FILE INTERPRETED=1 AWAKE=1)"
+	@echo "make bench        measure clusterd beside corosync and etcd, if installed; twelve minutes (SUITES= FULL=1 BUDGET=1 COMPARE=FILE INTERPRETED=1 AWAKE=1)"
 	@echo "make bench-peers  install Debian's corosync and etcd for the benchmark, without starting them"
 	@echo "make wheel        build a wheel with compiled cores in dist/, about twice as fast (PYTHON=)"
 	@echo "make deb          build Debian packages in dist/, as root (RELEASE=12 or 13; default: both)"
