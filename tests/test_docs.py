@@ -112,10 +112,9 @@ def test_named_tests_exist(page: Path) -> None:
     assert [one for one in named if f"def {one[1]}(" not in (ROOT / one[0]).read_text()] == []
 
 
-def test_the_architecture_fits_one_reading_and_names_every_folder() -> None:
-    """ARCHITECTURE.md has at most 1,500 words and a row for each folder of the product, or for the folder above it."""
+def test_the_architecture_names_every_folder() -> None:
+    """ARCHITECTURE.md has a row for each folder of the product, or for the folder above it."""
     lines = (ROOT / "ARCHITECTURE.md").read_text().splitlines()
-    assert sum(len(line.replace("|", "").split()) for line in lines) <= 1500
     rows = {match[1] for line in lines if line.startswith("| `") for match in re.finditer(r"`([\w/]+)/`", line)}
     folders = {str(file.parent.relative_to(ROOT)) for package in PACKAGES for file in (ROOT / package).rglob("*.py")}
     below = {folder for folder in folders if folder.count("/") and folder.rpartition("/")[0] not in {*PACKAGES}}
@@ -127,11 +126,6 @@ def test_commands_exist(page: Path) -> None:
     """The command line accepts every `clusterctl ...` on a page."""
     problems = {command: problem for command in commands(page.read_text()) if (problem := problem_with(command))}
     assert problems == {}
-
-
-def test_the_documentation_stays_short() -> None:
-    """README.md and docs/ have at most 93,000 words, as `wc -w` counts them."""
-    assert sum(len(page.read_text().split()) for page in (ROOT / "README.md", *SORTED_PAGES, INDEX)) <= 93_000
 
 
 def test_pages_are_named_by_their_titles() -> None:

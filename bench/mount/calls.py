@@ -24,7 +24,7 @@ CREATE, READ, READ_OPEN = "create 1 kB", "open, read 1 kB, close", "read 1 kB of
 FIRST_READ = "read for the first time"
 """The kernel's page cache does not contain the file yet."""
 REPLACE_FIXED = "replace by rename from a fixed name"
-"""The name could be a lock, so the cluster decides its creation (docs/reference/mounted-tree.md, "Temporary files")."""
+"""The name could be a lock, so the cluster decides its creation (docs/reference/cluster-file-system.md)."""
 LISTED = 10_000
 LIST, STAT = "list 10,000 files", "list 10,000 files with their attributes"
 ON_DISK = "written to disk for 100 B"

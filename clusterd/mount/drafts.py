@@ -3,7 +3,9 @@
 Such a file is called a *draft* (temporary_names.py). The mount's copy of the tree shows it like any other file, but
 changes to it are applied locally instead of in the store. Renaming a draft sends one transaction, which creates the
 file and renames it. A draft that is synced, grows large or is not renamed soon is *saved*: it becomes an ordinary file
-in the store. For the guarantees, see docs/reference/mounted-tree.md, "Temporary files". Invariants between calls:
+in the store. For the guarantees, see docs/reference/cluster-file-system.md, "Temporary files".
+
+Invariants between calls:
     a draft never replaces a store entry with the same name; it only hides that entry on this node
     a draft does not change while a request to store it is in flight
     a call that has waited for a draft never acts on another file with the same name

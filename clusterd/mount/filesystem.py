@@ -4,7 +4,7 @@ Reads are answered immediately from the mirror (mirror.py). A change is answered
 the mirror shows it; new temporary files are the exception (drafts.py). While the daemon is unreachable or its store is
 read-only, all changes and attempts to open a file for writing fail with EROFS. During a restart, they wait instead
 (held_requests.py). Until the first tree has arrived, every path fails with EIO, so that no file seems to be missing.
-docs/reference/mounted-tree.md lists the calls and their error numbers.
+docs/reference/cluster-file-system.md lists the calls and their error numbers.
 
 The kernel caches attributes and contents until it is notified of a change, and names for a second (NAME_VALID in
 context.py). It does not cache missing names.

@@ -3,7 +3,8 @@
 At first, such a file exists only on this node (drafts.py), so O_EXCL is not enforced across the cluster. That is safe
 only if the program has chosen a unique name. The usual names of lock files, such as `NAME.lock`, `NAME.new` or
 `NAME.tmp`, never count as temporary. However, a fixed name such as `.job.onHold` can be mistaken for a random one
-(docs/reference/mounted-tree.md, "Temporary files"). A temporary file that is not recognized is merely slower to write.
+(docs/reference/cluster-file-system.md, "Temporary files"). A temporary file that is not recognized is merely slower
+to write.
 """
 
 from __future__ import annotations

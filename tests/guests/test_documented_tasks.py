@@ -25,29 +25,29 @@ def follow(site: Site, code: str, vmid: int) -> None:
 
 def test_moving_and_replicating(site: Site) -> None:
     vmid = site.start_guest()
-    follow(site, example("docs/how-to/move-a-guest.md", "guest drain"), vmid)
+    follow(site, example("docs/how-to/migrate-a-vm.md", "guest drain"), vmid)
     assert site.qemus(vmid) in ([1], [3])
-    follow(site, example("docs/how-to/replicate-a-guest.md", "replicate"), vmid)
+    follow(site, example("docs/how-to/replicate-a-vm.md", "replicate"), vmid)
     assert site.volumes(vmid, 2)
 
 
 def test_protecting(site: Site) -> None:
     vmid = site.start_guest(shared=True, direct=True)
-    follow(site, example("docs/how-to/protect-a-guest.md", "protect"), vmid)
+    follow(site, example("docs/how-to/set-up-high-availability.md", "protect"), vmid)
     assert site.read(f"ha/guests/{vmid}")
 
 
 def test_taking_from_a_dead_node(site: Site) -> None:
     vmid = site.start_guest(shared=True, direct=True)
     lose(site)
-    follow(site, example("docs/failures/a-guest-is-down.md", "take"), vmid)
+    follow(site, example("docs/failures/a-vm-is-down.md", "take"), vmid)
     assert site.qemus(vmid) == [3]
 
 
 def test_releasing(site: Site) -> None:
     vmid = site.add_guest()
     site.put(f"ha/held/{vmid}", "")
-    follow(site, example("docs/failures/a-guest-is-down.md", "release"), vmid)
+    follow(site, example("docs/failures/a-vm-is-down.md", "release"), vmid)
     wait_until(lambda: site.qemus(vmid) == [1])
 
 
@@ -65,16 +65,16 @@ def test_maintaining_a_node(site: Site) -> None:
 
 def test_backing_up_and_restoring(site: Site) -> None:
     vmid = site.start_guest()
-    follow(site, example("docs/how-to/back-up-a-guest.md", "--every"), vmid)
+    follow(site, example("docs/how-to/back-up-a-vm.md", "--every"), vmid)
     (row,) = site.run("backups", vmid)["backups"]
-    code = example("docs/how-to/back-up-a-guest.md", "guest restore")
+    code = example("docs/how-to/back-up-a-vm.md", "guest restore")
     follow(site, re.sub(r"local:backup/\S+", row["backup"], code), vmid)
     assert site.owner(200) == "n2"
 
 
 def test_placing(site: Site) -> None:
     vmid, other = site.add_guest(), site.add_guest(2)
-    follow(site, example("docs/how-to/place-guests.md", "rule").replace("101", str(other)), vmid)
+    follow(site, example("docs/how-to/set-affinity-rules.md", "rule").replace("101", str(other)), vmid)
     assert site.run("rule", vmid)["rules"] == [
         {"id": vmid, "nodes": ["n1", "n2"], "sites": [], "together": [], "apart": [other], "broken": []}
     ]

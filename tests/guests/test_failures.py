@@ -1,4 +1,4 @@
-"""Nodes, networks, disks and quorum fail during a migration (docs/failures/a-guest-is-down.md).
+"""Nodes, networks, disks and quorum fail during a migration (docs/failures/a-vm-is-down.md).
 
 Afterwards at most one copy of the guest runs, on the node that has its file, and no count is missing.
 """

@@ -115,7 +115,7 @@ def test_r257_the_example_of_the_manual(nodes: list[NamespaceHost]) -> None:
     """The guest announces its address to the new bridge, and leaves no device and no unit behind."""
     one, tre = nodes
     wait_counting(one)
-    assert "ready to receive at 10.1.2.2" in one.run_line(example("docs/how-to/move-a-guest.md", "qm migrate")).stdout
+    assert "ready to receive at 10.1.2.2" in one.run_line(example("docs/how-to/migrate-a-vm.md", "qm migrate")).stdout
     wait_counting(tre)
     numbers = list(map(int, (counts(one) + counts(tre)).split()[:-1]))
     assert numbers == list(range(1, len(numbers) + 1))

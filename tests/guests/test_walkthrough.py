@@ -1,4 +1,4 @@
-"""docs/start/try-a-guest.md works as printed."""
+"""docs/start/try-a-vm.md works as printed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.full, needs_qemu]
 
 
 def test_from_an_empty_lab_to_a_guest_that_moves_while_it_counts(tmp_path: Path) -> None:
-    section = "".join(examples("docs/start/try-a-guest.md"))
+    section = "".join(examples("docs/start/try-a-vm.md"))
     name, console = f"guests-{os.getpid()}", None
     environment = {**os.environ, "CLUSTERD_LAB": name}
     try:

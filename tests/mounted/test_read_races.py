@@ -121,7 +121,9 @@ def test_a_read_returns_one_whole_version(kernel: RealKernel, way: str, before: 
     before: whether the kernel has looked the file up before, and whether the reader still has it open.
     """
     moments = list(itertools.combinations(range(-1, MOMENTS), 2))
-    if way == "sendfile":  # a second change during the same open is a known limit (docs/reference/mounted-tree.md)
+    if (
+        way == "sendfile"
+    ):  # a second change during the same open is a known limit (docs/reference/cluster-file-system.md)
         moments = [(first, AFTERWARDS) for first in range(-1, MOMENTS)]
     wrong = []
     cases = itertools.product(SIZES, itertools.product((overwrite, replace), repeat=2), moments)

@@ -1,6 +1,6 @@
 """Notifications about changes: inotify for those made through this mount, `fs watch` for all.
 
-See docs/reference/mounted-tree.md.
+See docs/reference/cluster-file-system.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Two rooms and an arbiter in a third place, as docs/how-to/span-two-rooms.md sets them up, with real daemons."""
+"""Two rooms and an arbiter in a third place, as docs/how-to/span-two-sites.md sets them up, with real daemons."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_either_room_may_fail(name: str) -> None:
     cluster.delay("1,3", "2,4", 30)
     cluster.delay("all", "arbiter", 20)
     with Writer(cluster, 2, "placing") as writer:
-        for line in command_lines(example("docs/how-to/span-two-rooms.md", "--site east")):
+        for line in command_lines(example("docs/how-to/span-two-sites.md", "--site east")):
             run(name, line.replace("node set hp", "--node 4 node set n"))
     assert (writer.problems, cluster.status(2)["ring"]["route"]) == ([], [*EAST, *WEST])
     written = dict(writer.acknowledged)
@@ -57,6 +57,6 @@ def test_either_room_may_fail(name: str) -> None:
 
 
 def test_the_lab_of_the_page(name: str) -> None:
-    screens = [run(name, line) for line in command_lines(example("docs/how-to/span-two-rooms.md", "lab up"))]
+    screens = [run(name, line) for line in command_lines(example("docs/how-to/span-two-sites.md", "lab up"))]
     assert "Delay: 1, 3 <-> 2, 4: 30 ms" in screens[1]
     assert [line.split()[1] for line in screens[2].splitlines()] == ["1", "3"]

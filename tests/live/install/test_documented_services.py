@@ -152,7 +152,7 @@ def test_a_guest_is_created_from_an_image(site: Site, tmp_path: Path) -> None:
     follow(node, f"qemu-img convert -O qcow2 {tmp_path}/raw debian-12-nocloud-amd64.qcow2")
     follow(node, "ip link add vmbr0 up type bridge; systemctl enable --now clusterd-guests")
     wait_until(lambda: node.run("clusterctl", "guest", "next-id", "--dry-run", check=False).returncode == 0)
-    create, start, console = command_lines(example("docs/how-to/run-a-guest.md", "--import"))
+    create, start, console = command_lines(example("docs/how-to/run-a-vm.md", "--import"))
     follow(node, create)
     follow(node, "echo 'kvm: 0' >> /etc/pve/qemu-server/100.conf")  # this machine may have none
     follow(node, start)

@@ -66,7 +66,7 @@ def test_nodes_come_and_go(tmp_path: Path) -> None:
         follow(four, example("docs/how-to/remove-a-node.md", "leave"))
         two.power_off()
         wait_until(lambda: online(one) == ["hp1"])
-        assert "missing" in follow(one, example("docs/failures/the-majority-is-lost-for-good.md", "recover"))
+        assert "missing" in follow(one, example("docs/failures/the-majority-is-permanently-lost.md", "recover"))
 
 
 def test_a_configuration_by_hand(tmp_path: Path) -> None:

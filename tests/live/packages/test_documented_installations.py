@@ -36,7 +36,7 @@ TOOLS, MAKE_DEB = command_lines(example("docs/start/install.md", "make deb"))
 PACKAGE = example("docs/start/install.md", "apt install ./")
 SOURCES = example("docs/how-to/install-from-source.md", "git clone")
 PACEMAKER = example("docs/how-to/run-pacemaker.md", "apt install")
-GUESTS = example("docs/how-to/run-a-guest.md", "apt install")
+GUESTS = example("docs/how-to/run-a-vm.md", "apt install")
 DLM, *_ = command_lines(example("docs/how-to/use-shared-storage.md", "apt install"))  # tests/vm runs the other lines
 ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
