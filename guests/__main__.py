@@ -29,8 +29,8 @@ from guests.qemu.paths import HostPaths
 @level_option
 @version_option()
 def command(role: str, name: str, socket_path: str, lab: Path | None, log_level: str) -> int:
-    """Start, move and watch the virtual machines of this node, as `clusterctl guest` requests. The process runs in the
-    foreground. Its guests continue to run when it exits. ROLE is for the systemd units of its helpers.
+    """Start, migrate and monitor the virtual machines of this node on behalf of `clusterctl guest`. The process runs in
+    the foreground. VMs keep running when it exits. ROLE is for the systemd units of its helpers.
 
     To use it, run on each node: systemctl enable --now clusterd-guests
     """

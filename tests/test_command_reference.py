@@ -8,7 +8,7 @@ from pathlib import Path
 from clusterd.cli.declare import GLOBAL_OPTIONS, HELP, VERSION, Command, Group
 from clusterd.cli.help import parameters, usage
 from clusterd.cli.manual_pages import EXIT_STATUSES
-from clusterd.cli.root import ROOT
+from clusterd.cli.root import ALIASES, ROOT
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/commands.md"
 HEAD = """# Commands
@@ -18,6 +18,14 @@ anywhere; `--` ends them. These apply to all commands:"""
 SHARED = "These mean the same in every command that has them, unless it explains them itself:"
 SHARED_FROM = 4  # commands
 LINKED_FROM = 30  # words
+RENAMED = [
+    ("guest protect 100 --patience 20", "`ha add 100 --grace-period 20`"),
+    ("guest unprotect 100", "`ha remove 100`"),
+    ("maintenance on", "`ha pause`"),
+    ("maintenance off", "`ha resume`"),
+    ("guest take 100 --from n1 --use-copy", "`guest recover 100 --from n1 --use-replica`"),
+    ("guest screen 100", "`guest vnc 100`"),
+]
 
 
 def bullets(rows: list[tuple[str, str]]) -> str:
@@ -62,13 +70,14 @@ def section(command: Command, level: str, shared: list[tuple[str, str]], first_u
 
 
 def generate() -> str:
-    renamed = [(old, f"`{new}`") for old, new in ROOT.aliases.items() if ":" not in new]
+    renamed = [(old, f"`{new}`") for old, new in ALIASES.items() if ":" not in new]
     shared = shared_rows()
     first_use: dict[str, str] = {}
     blocks = [HEAD, bullets(parameters((*GLOBAL_OPTIONS, HELP, VERSION))), SHARED, bullets(shared)]
     blocks += [block for child in ROOT.children() for block in section(child, "##", shared, first_use)]
     blocks += ["## Exit status", bullets(list(EXIT_STATUSES))]
     blocks += ["## Words of version 0.3", "All of them still work. These are now called differently:", bullets(renamed)]
+    blocks += ["## Words of version 0.4.0", "These still work, but the help shows only the new ones:", bullets(RENAMED)]
     return "\n\n".join(filter(None, blocks)) + "\n"
 
 

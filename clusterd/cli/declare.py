@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from clusterd.cli.output import write
 from clusterd.cli.values import LAB, LAB_NODE, LOCAL_FILE, Value
@@ -112,6 +113,11 @@ class Command(click.Command):
         own = {flag for option in self.options for flag in option.opts}
         return [*self.params, *(one for one in (*GLOBAL_OPTIONS, HELP, VERSION) if own.isdisjoint(one.opts))]
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        rest = super().parse_args(ctx, args)
+        ctx.params |= ctx.meta.pop("old spellings", {})
+        return rest
+
     def invoke(self, ctx: click.Context) -> Any:
         assert self.callback
         return self.callback(ctx.obj, **ctx.params)
@@ -201,6 +207,20 @@ def _load(reference: str) -> Any:
 def command(function: Function) -> Command:
     """Turn a function into a command. Its docstring becomes the help: a one-line summary, followed by notes."""
     return click.command(cls=Command)(function)
+
+
+def old_spelling(flag: str, name: str, **settings: Any) -> Callable[[Function], Function]:
+    """Declare a hidden option that an earlier version had, as another way to give the option `name`.
+
+    settings: passed on to click.option, for example `type` or `is_flag`.
+    """
+
+    def remember(context: click.Context, _: click.Parameter, value: Any) -> None:
+        if context.get_parameter_source(f"old_{name}") is ParameterSource.COMMANDLINE:
+            context.meta.setdefault("old spellings", {})[name] = value
+
+    settings = {"hidden": True, "expose_value": False, "callback": remember, "help": "an old spelling", **settings}
+    return click.option(flag, f"old_{name}", **settings)
 
 
 def argument(name: str, text: str, kind: Value | None = None, **settings: Any) -> Callable[[Function], Function]:

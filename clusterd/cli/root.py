@@ -214,4 +214,4 @@ class _Root(Group):
         return self.members | extensions.entry_points("commands")
 
 
-ROOT = _Root("Inspect and change a cluster and its files.", COMMANDS, ALIASES)
+ROOT = _Root("Inspect and change a cluster and its files.", COMMANDS, ALIASES | {"maintenance": "ha"})  # as in 0.4.0

@@ -52,10 +52,10 @@ async def back_up(session: Session, vmid: int, storage: str, plan: BackupPlan | 
     """Back a guest up now. plan: its schedule from then on, which is stored only if this backup succeeds."""
     guest = await session.read_guest(vmid)
     done = await session.ask_owner(guest, "backup", storage=storage, scheduled=plan is not None)
-    session.report(f"backed guest {vmid} up to {done['backup']}: {format_size(done['bytes'])}")
+    session.report(f"backed up VM {vmid} to {done['backup']}: {format_size(done['bytes'])}")
     if plan is not None:
         await _write_plan(session, vmid, plan.text)
-        session.report(f"it is backed up {describe_plan(plan)}")
+        session.report(f"from now on, the VM is backed up {describe_plan(plan)}")
     return {"id": vmid, "backup": done["backup"], "bytes": done["bytes"], "frozen": done["frozen"]}
 
 
@@ -66,7 +66,7 @@ def describe_plan(plan: BackupPlan) -> str:
 async def unschedule(session: Session, vmid: int) -> Unscheduled:
     """End a guest's scheduled backups. The existing ones stay."""
     changed = await _write_plan(session, vmid, "")
-    session.report(f"guest {vmid} {'is no longer backed up' if changed else 'had no schedule; nothing was changed'}")
+    session.report(f"VM {vmid} {'is no longer backed up' if changed else 'had no schedule; nothing was changed'}")
     return {"id": vmid, "changed": changed}
 
 
@@ -84,7 +84,7 @@ async def list_backups(session: Session, vmid: int | None) -> list[BackupRow]:
     """Return the backups that the running nodes can read, of one guest or of all."""
     rows, errors = await _collect_backups(session, vmid)
     for node, error in errors.items():
-        session.report.warn(f"the backups on {node} are missing: {error.message}")
+        session.report.warn(f"cannot list the backups on {node}: {error.message}")
     return rows
 
 
@@ -123,8 +123,11 @@ async def restore(session: Session, backup: str, vmid: int | None, node: str | N
         error.message = f"cannot look for the backup on {silent}: {error.message}"
         raise error
     if not holders:
-        raise NotFound(f"no node that runs guests has the backup {backup[:120]}", "run `clusterctl guest backups`")
+        raise NotFound(
+            f"the backup {backup[:120]} was not found on any node that runs clusterd-guests",
+            "run `clusterctl guest backups`",
+        )
     holder = wanted if wanted in holders else holders[0]
     vmid = int((await session.ask(holder, "restore", backup=backup, vmid=vmid, storage=storage))["id"])
-    session.report(f"restored guest {vmid} on {holder}")
+    session.report(f"restored VM {vmid} on {holder}")
     return await move_new_guest(session, vmid, holder, node)

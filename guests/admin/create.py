@@ -109,7 +109,7 @@ async def define_guest(
     """Create a guest with exactly these settings, apart from new UUIDs."""
     node = (await tree.require_node(session.cluster, node_name))["name"]
     done = await send_settings(session, tree.Guest(vmid or 0, node, 0), "define", settings, reads_files=reads_files)
-    session.report(f"created guest {done['id']} on {node}: {guest_path(node, done['id'])}")
+    session.report(f"created VM {done['id']} on {node}: {guest_path(node, done['id'])}")
     return {"id": done["id"], "node": node, "path": guest_path(node, done["id"])}
 
 
@@ -120,7 +120,7 @@ async def clone_guest(
     guest = await session.read_guest(vmid)
     await tree.require_node(session.cluster, node)
     done = await session.ask_owner(guest, "clone", new=new, name=name, full=full, storage=storage)
-    session.report(f"created guest {done['id']} as a {'linked' if done['linked'] else 'full'} clone of guest {vmid}")
+    session.report(f"created VM {done['id']} as a {'linked' if done['linked'] else 'full'} clone of VM {vmid}")
     return await move_new_guest(session, done["id"], guest.node, node)
 
 
@@ -132,7 +132,9 @@ async def move_new_guest(session: Session, vmid: int, node: str, wanted: str | N
                 await migrate(session, vmid, wanted or node, Transfer(DEFAULT_MAX_PAUSE), online=False, dry_run=False)
             )["node"]
         except ClientError as error:
-            error.hint = f"guest {vmid} is complete on {node}: run `clusterctl guest migrate {vmid} {wanted}`"
+            error.hint = (
+                f"VM {vmid} was created on {node}; to migrate it, run `clusterctl guest migrate {vmid} {wanted}`"
+            )
             raise
     return {"id": vmid, "node": node, "path": guest_path(node, vmid)}
 
@@ -154,8 +156,8 @@ async def destroy_guest(
         try:
             await session.ask(node, "remove-copy", vmid=guest.vmid)
         except ClientError as error:
-            session.report.warn(f"the copy on {node} remains: {error.message}")
-    session.report(f"destroyed guest {guest.vmid}")
+            session.report.warn(f"the replica on {node} could not be removed: {error.message}")
+    session.report(f"destroyed VM {guest.vmid}")
     return {"id": guest.vmid, "node": guest.node}
 
 

@@ -32,7 +32,7 @@ def links(facts: NodeFacts) -> Result | None:
     if not found:
         return None
     link, target = shlex.quote(str(found[0])), shlex.quote(str(found[0].resolve()))
-    text = f"guests cannot start or arrive with a volume behind a symbolic link: {join_first(found)}"
+    text = f"a VM whose volume is behind a symbolic link cannot start here or migrate here: {join_first(found)}"
     advice = (
         "Check the target, and use a bind mount, also in /etc/fstab: "
         f"rm {link} && mkdir {link} && mount --bind {target} {link}"
@@ -49,8 +49,8 @@ def volumes(facts: NodeFacts) -> Result | None:
                 refused[vmid] = reason
     if not refused:
         return None
-    text = f"{label_list('guest', list(refused))} cannot start: {next(iter(refused.values()))}"
-    return problem(printable(text), "While the guest is off, replace that file with a complete copy of the disk")
+    text = f"{label_list('VM', list(refused))} cannot start: {next(iter(refused.values()))}"
+    return problem(printable(text), "While the VM is off, replace that file with a complete copy of the disk")
 
 
 CHECKS = (("storage links", links), ("volumes", volumes))

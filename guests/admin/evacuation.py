@@ -124,13 +124,13 @@ async def evacuate(session: Session, node: str, *, stop: bool, dry_run: bool) ->
     for guest in sorted(await tree.read_guests(cluster, stuck), key=lambda one: rank_of(one.text), reverse=True):
         try:
             if dry_run:
-                session.report.warn(f"guest {guest.vmid} would be shut down")
+                session.report.warn(f"VM {guest.vmid} would be shut down")
             else:
                 await homes.write(cluster, guest.vmid, Away(known.get(guest.vmid, Away(ids[node])).home, ids[node]))
                 await power.switch(session, guest.vmid, "shutdown", timeout=None, force=False)
             found[guest.vmid] |= {"action": "stopped", "running": False}
         except ClientError as error:
-            session.report.warn(f"guest {guest.vmid}: {error.message}")
+            session.report.warn(f"VM {guest.vmid}: {error.message}")
             found[guest.vmid]["error"] = error.as_dict()
     return list(found.values())
 
@@ -160,11 +160,12 @@ async def recall(session: Session, node: str, *, dry_run: bool) -> list[GuestOut
                     await power.switch(session, vmid, "start")
                 found |= {"action": "started", "running": True}
             if dry_run and found["action"] != "stays":
-                session.report(f"guest {vmid} would be {found['action']}, and be on {found['node']}")
+                outcome = "migrated to" if found["action"] == "moved" else "started on"
+                session.report(f"VM {vmid} would be {outcome} {found['node']}")
             elif not dry_run:
                 await homes.write(cluster, vmid, None if record.home == ident else Away(record.home))
         except ClientError as error:
-            session.report.warn(f"guest {vmid}: {error.message}")
+            session.report.warn(f"VM {vmid}: {error.message}")
             found["error"] = error.as_dict()
         return found if found["error"] or found["action"] != "stays" else None
 

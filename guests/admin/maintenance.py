@@ -24,7 +24,7 @@ class Maintenance(TypedDict):
     unconfirmed: the nodes with protected guests whose guards have not confirmed the change.
     """
 
-    maintenance: bool
+    paused: bool
     until: int | None
     changed: bool
     unconfirmed: list[str]
@@ -40,38 +40,38 @@ async def turn_on(session: Session, seconds: int) -> Maintenance:
     await tree.catch_up(cluster)
     report.warn(OTHER_FENCING)
     if not await read_reports(cluster) and not await tree.read_protections(cluster):  # no service would ever close it
-        report("no node runs clusterd-guests, so there is nothing to suspend")
-        return {"maintenance": False, "until": None, "changed": False, "unconfirmed": []}
-    await _write_window(session, window.text, f"maintenance has begun, for {format_duration(seconds)}")
-    report(f"automatic restarts of guests are suspended for {format_duration(seconds)}")
+        report("no node runs clusterd-guests, so there is no HA to pause")
+        return {"paused": False, "until": None, "changed": False, "unconfirmed": []}
+    await _write_window(session, window.text, f"HA was paused for {format_duration(seconds)}")
+    report(f"HA is paused for {format_duration(seconds)}: no guest is restarted automatically")
     if protections := await tree.read_protections(cluster):
         longest = seconds + max(one.patience for one in protections.values()) + MARGIN
-        report.warn(f"the guests of a node that fails meanwhile could be down for {format_duration(longest)}")
-    failures = await _update_guards(session, "fences no guest")
+        report.warn(f"if a node fails during the pause, its guests could be down for {format_duration(longest)}")
+    failures = await _update_guards(session, "is paused")
     online = {node["name"] for node in (await cluster.nodes())["nodes"] if node["online"]}
     if fencing := [f"{name}: {reason}" for name, reason in failures.items() if name in online]:
-        text = f"maintenance is on, but some guests would still be fenced ({'; '.join(fencing)})"
-        raise Failed(text, "run the command again when that is resolved, or run `clusterctl maintenance off`")
+        text = f"HA is paused, but some guests would still be fenced ({'; '.join(fencing)})"
+        raise Failed(text, "run the command again when that is resolved, or run `clusterctl ha resume`")
     for node in (one for one in (await cluster.nodes())["nodes"] if one["name"] in failures):
-        guests = label_list("guest", sorted(vmid for vmid, one in protections.items() if one.node == node["id"]))
+        guests = label_list("VM", sorted(vmid for vmid, one in protections.items() if one.node == node["id"]))
         report.warn(
-            f"{node['name']} is offline: its guard may still fence {guests}, and no other node steps in meanwhile"
+            f"{node['name']} is offline: it may still fence {guests}, and there is no failover during the pause"
         )
-    return {"maintenance": True, "until": window.since + seconds, "changed": True, "unconfirmed": list(failures)}
+    return {"paused": True, "until": window.since + seconds, "changed": True, "unconfirmed": list(failures)}
 
 
 async def turn_off(session: Session) -> Maintenance:
     """Close the maintenance window, and wait until the guards are armed again."""
     await session.join_group()
-    changed = await _write_window(session, "", "maintenance was ended")
-    session.report("maintenance is off" if changed else "maintenance was not on; nothing was changed")
+    changed = await _write_window(session, "", "HA was resumed")
+    session.report("HA is active again" if changed else "HA was not paused; nothing was changed")
     failures = await _update_guards(session, "is armed")
     for name, reason in failures.items():
         session.report.warn(
-            f"{name} has not confirmed that its guard is armed ({reason}): "
-            "until it does, or the whole window is over, no other node may start its guests"
+            f"{name} has not confirmed that its fencer is armed ({reason}): "
+            "its guests cannot fail over until it confirms, or until the planned end of the pause"
         )
-    return {"maintenance": False, "until": None, "changed": changed, "unconfirmed": list(failures)}
+    return {"paused": False, "until": None, "changed": changed, "unconfirmed": list(failures)}
 
 
 async def _write_window(session: Session, text: str, event: str) -> bool:
@@ -104,8 +104,8 @@ async def _update_guards(session: Session, outcome: str) -> dict[str, str]:
         except ClientError as error:
             return error.message
         if pending:
-            return f"it is busy with {label_list('guest', pending)}"
-        session.report(f"the guard of {name} {outcome}")
+            return f"it is busy with {label_list('VM', pending)}"
+        session.report(f"the fencer on {name} {outcome}")
         return ""
 
     reasons = await asyncio.gather(*map(update, names))

@@ -99,11 +99,11 @@ class Drained(TypedDict):
 
 
 class Taken(_Origin):
-    """A takeover that is complete or, after a dry run, possible. copy_time: see Takeover."""
+    """A takeover that is complete or, after a dry run, possible. replica_time: see Takeover."""
 
     id: int
     node: str
-    copy_time: float | None
+    replica_time: float | None
     changed: bool
     dry_run: bool
 
@@ -121,7 +121,7 @@ async def migrate(
     options = {**transfer._asdict(), "online": online, "dry_run": dry_run}
     moved = cast(_Route, await session.ask_owner(guest, "migrate", node=node, wishes=options))
     if moved["online"] and moved["type"] == "insecure":
-        session.report.warn("insecure: anyone on that network can read the guest's memory")
+        session.report.warn("the migration is not encrypted: anyone on that network can read the VM's memory")
     session.report(_describe_move(vmid, moved, dry_run))
     for _, text in (await tree.read_rules(session.cluster)).objections(
         vmid, node, await tree.read_owners(session.cluster)
@@ -136,7 +136,7 @@ async def _report_no_change(session: Session, guest: Guest) -> Unmoved:
     Raises NoQuorum if this node has no quorum, because the guest may then have moved without this node noticing.
     """
     await tree.catch_up(session.cluster)
-    session.report(f"guest {guest.vmid} is already on {guest.node}; nothing was changed")
+    session.report(f"VM {guest.vmid} is already on {guest.node}; nothing was changed")
     return {"id": guest.vmid, "node": guest.node, "changed": False}
 
 
@@ -144,10 +144,10 @@ def _describe_move(vmid: int, moved: _Route, dry_run: bool) -> str:
     if dry_run:
         parts = [*moved["disks"], *(["its memory"] if moved["online"] else [])]
         copied = f", copying {' and '.join(parts)} to {moved['address']}" if parts else ""
-        return f"guest {vmid} can move from {moved['from']} to {moved['node']}{copied}"
+        return f"VM {vmid} can migrate from {moved['from']} to {moved['node']}{copied}"
     if moved["pause_s"] is None:
-        return f"guest {vmid} is on {moved['node']} now"
-    return f"guest {vmid} runs on {moved['node']} now; it was paused for {moved['pause_s'] * 1000:.0f} ms"
+        return f"VM {vmid} is now on {moved['node']}"
+    return f"VM {vmid} is now running on {moved['node']}; it was paused for {moved['pause_s'] * 1000:.0f} ms"
 
 
 async def drain(session: Session, node: str, target: str | None, transfer: Transfer, *, dry_run: bool) -> Drained:
@@ -179,7 +179,7 @@ async def drain(session: Session, node: str, target: str | None, transfer: Trans
             try:
                 moved = await _move_away(session, row, room, {**transfer._asdict(), "online": True, "dry_run": dry_run})
             except ClientError as error:
-                session.report.warn(f"guest {row['id']}: {error.message}")
+                session.report.warn(f"VM {row['id']}: {error.message}")
                 return {"id": row["id"], "node": None, "error": error.as_dict()}
         session.report(_describe_move(row["id"], moved, dry_run))
         return {"id": row["id"], "node": moved["node"], "error": None}
@@ -220,13 +220,13 @@ class _Room(NamedTuple):
 
 async def _move_away(session: Session, row: GuestRow, room: _Room, options: dict[str, Any]) -> _Route:
     """Move a guest to the best node that can run it, and record that in `room`."""
-    vmid, free, holders = row["id"], room.free, {copy["node"] for copy in row["copies"]}
+    vmid, free, holders = row["id"], room.free, {copy["node"] for copy in row["replicas"]}
     refusal: ClientError = Failed("every other node is in maintenance or offline, or does not run clusterd-guests")
     for node in sorted(free, key=lambda name: (name not in holders, -free[name], name)):
         session.check_aborted()
         if obstacle := room.find_obstacle(vmid, node):
             refusal = Conflict(
-                obstacle, f"make room, or choose yourself with `clusterctl guest migrate {vmid} NODE --online`"
+                obstacle, f"free some memory, or choose the node with `clusterctl guest migrate {vmid} NODE --online`"
             )
             continue
         free[node], room.owners[vmid] = free[node] - room.needs[vmid], node
@@ -238,7 +238,7 @@ async def _move_away(session: Session, row: GuestRow, room: _Room, options: dict
                 try:
                     await check(vmid=other)
                 except ClientError as error:
-                    error.message = f"it belongs together with guest {other}, which cannot follow: {error.message}"
+                    error.message = f"it must stay together with VM {other}, which cannot migrate: {error.message}"
                     raise
         except ClientError as error:
             free[node] += room.needs[vmid]
@@ -273,18 +273,18 @@ async def take(
         return await _report_no_change(session, guest)
     target = target or await _choose_taker(session, guest)
     if source == target:
-        raise UsageError(f"{source} cannot take a guest from itself", "run this command on another node")
+        raise UsageError(f"{source} cannot recover a VM from itself", "run this command on another node")
     found = await session.ask(target, "take", vmid=vmid, node=source, confirmed=None)
     _report_findings(session.report, source, target, found)
     if not dry_run:
         await confirm(Takeover(found["fenced"], found["copy_time"], found["protected"]))
         await session.ask(target, "take", vmid=vmid, node=source, confirmed=found["confirm"])
-    session.report(f"{target} can take guest {vmid}" if dry_run else f"guest {vmid} belongs to {target} now")
+    session.report(f"VM {vmid} can be recovered on {target}" if dry_run else f"VM {vmid} now belongs to {target}")
     return {
         "id": vmid,
         "from": source,
         "node": target,
-        "copy_time": found["copy_time"],
+        "replica_time": found["copy_time"],
         "changed": not dry_run,
         "dry_run": dry_run,
     }
@@ -304,18 +304,22 @@ async def _choose_taker(session: Session, guest: Guest) -> str:
 
 def _report_findings(report: Report, source: str, target: str, found: dict[str, Any]) -> None:
     report(f"the cluster is quorate, and {source} is not a member")
-    report(f"{target} has the guest's hardware, bridges and storages")
+    report(f"{target} has the hardware, bridges and storages that the VM needs")
     if then := found["copy_time"]:
         made, age = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(then)), format_age(time.time() - then)
-        report.warn(f"its copy of the local disks is from {made}, {age} old: later changes are lost")
+        report.warn(f"the replica on {target} is from {made}, {age} old: all later changes will be lost")
     if found["fenced"]:
-        report(f"the guest is protected, so {source} has killed it by now")
+        report(f"the VM is an HA guest, so {source} has fenced it by now")
         return
     until = "until it is stopped"
     if seconds := found.get("longest_run_s"):
-        until = f"for up to {seconds:.0f} s after the loss of the majority"
-    report.warn(f"if {source} is only cut off, the guest still runs there, {until}")
+        until = f"for up to {seconds:.0f} s after it lost quorum"
+    report.warn(f"if {source} has only lost its network, the VM keeps running there {until}")
     if found["unlocked"]:
-        report.warn(f"{', '.join(found['unlocked'])}: block devices have no lock, so two may run and destroy the data")
+        report.warn(
+            f"{', '.join(found['unlocked'])}: block devices are not locked: if the VM runs twice, its data is corrupted"
+        )
     if found["locked"]:
-        report.warn(f"{', '.join(found['locked'])}: QEMU's lock then refuses a start, if the file system shares locks")
+        report.warn(
+            f"{', '.join(found['locked'])}: QEMU's file lock prevents a second start, if the file system shares locks"
+        )

@@ -34,7 +34,7 @@ async def list_rules(cluster: AsyncClient, guests: Collection[int] = ()) -> list
         rule, owner = rules[vmid], owners[vmid]
         broken = [text for _, text in rules.objections(vmid, owner, owners)]
         if owner in by_name and not rule.allows(by_name[owner]):
-            broken.insert(0, f"guest {vmid} is on {owner}, which its rule forbids: it cannot start there")
+            broken.insert(0, f"VM {vmid} is on {owner}, where its affinity rule does not allow it to start")
         together, apart = rules.partners(vmid, "together"), rules.partners(vmid, "apart")
         rows.append(
             {
@@ -68,7 +68,7 @@ async def set_rule(
         )
     names = tuple(sorted({(await tree.require_node(cluster, name))["name"] for name in nodes}))
     if unknown := sorted(set(sites) - {node.get("site") for node in (await cluster.nodes())["nodes"]}):
-        raise NotFound(f"no node is in the site {unknown[0][:40]}", "run `clusterctl node set NODE --site NAME`")
+        raise NotFound(f"no node belongs to the site {unknown[0][:40]}", "run `clusterctl node set NODE --site NAME`")
     while True:
         for vmid in guests if kind != "remove" else ():
             await tree.require_guest(cluster, vmid)
@@ -81,8 +81,8 @@ async def set_rule(
             await change.commit(cluster)
             break
         await tree.catch_up(cluster)
-    outcome = "has been changed" if change.parts else "is like that already; nothing was changed"
-    session.report(f"the placement of {label_list('guest', guests)} {outcome}")
+    outcome = "were changed" if change.parts else "are already set this way; nothing was changed"
+    session.report(f"the affinity rules of {label_list('VM', guests)} {outcome}")
     for text in [text for row in await list_rules(cluster, guests) for text in row["broken"]][:10]:
         session.report.warn(text)
     return bool(change.parts)

@@ -20,9 +20,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
     from clusterd.state.node_paths import NodePaths
 
-_HINT = (
-    "run the command again later; to restart anyway, which may kill them: `clusterctl stop`, then `clusterctl start`"
-)
+_HINT = "try again later; to restart even if that stops the guests, run `clusterctl stop`, then `clusterctl start`"
 
 
 @contextmanager
@@ -51,8 +49,8 @@ async def check_other_guests(cluster: AsyncClient, status: Status) -> None:
     protections = await tree.read_protections(cluster)
     exposed = [vmid for vmid, one in protections.items() if one.node in others and not (in_maintenance and one.relaxed)]
     if exposed:
-        text = f"a restart now would cost the quorum, and risk the protected {label_list('guest', sorted(exposed))}"
-        raise Conflict(f"{text}; nothing was restarted", f"{waking}, or `clusterctl maintenance on --for 10m`")
+        text = f"a restart now would break quorum, and HA could then fence {label_list('VM', sorted(exposed))}"
+        raise Conflict(f"{text}; nothing was restarted", f"{waking}, or `clusterctl ha pause --for 10m`")
 
 
 async def _relax_guard(socket: str) -> None:
@@ -66,7 +64,7 @@ async def _relax_guard(socket: str) -> None:
             async with open_exchange(cluster) as exchange:
                 return await exchange.ask(me, "update-guard", restart=True)
 
-        text = f"the protected guests of {me['name']} would not survive a restart now"
+        text = f"the HA guests on {me['name']} would not survive a restart now"
         try:
             try:
                 answer = await ask()
@@ -76,4 +74,4 @@ async def _relax_guard(socket: str) -> None:
         except ClientError as error:
             raise Conflict(f"{text}: {error.message}; nothing was restarted", _HINT) from None
         if pending := answer["pending"]:
-            raise Conflict(f"{text}: it is busy with {label_list('guest', pending)}; nothing was restarted", _HINT)
+            raise Conflict(f"{text}: the node is busy with {label_list('VM', pending)}; nothing was restarted", _HINT)

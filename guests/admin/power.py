@@ -44,7 +44,7 @@ async def switch(
     """Start, shut down, stop or reset a guest. `arguments` are passed to the operation in guests/service/power.py."""
     guest, (state, outcome) = await session.read_guest(vmid), _OUTCOMES[operation]
     changed = (await session.ask_owner(guest, operation, **arguments))["changed"]
-    session.report(f"guest {vmid} {outcome} on {guest.node}{'' if changed else '; nothing was changed'}")
+    session.report(f"VM {vmid} {outcome} on {guest.node}{'' if changed else '; nothing was changed'}")
     return {"id": vmid, "node": guest.node, "state": state, "changed": changed}
 
 
@@ -56,7 +56,7 @@ async def reboot(session: Session, vmid: int, timeout: int | None, start: str) -
     """
     parse_machine(vmid, (await session.read_guest(vmid)).text)  # an invalid file would leave it off
     if not (await switch(session, vmid, "shutdown", timeout=timeout, force=False))["changed"]:
-        raise Conflict(f"guest {vmid} is not running", f"run `{start}`")
+        raise Conflict(f"VM {vmid} is not running", f"run `{start}`")
     return await switch(session, vmid, "start")
 
 
@@ -74,7 +74,7 @@ async def release(session: Session, confirm: Callable[[], Awaitable[None]], star
     held, nodes = await tree.read_held(cluster), {node["name"] for node in (await cluster.nodes())["nodes"]}
     owners = {vmid: node for vmid, node in (await tree.read_owners(cluster)).items() if vmid in held}
     if absent := sorted(vmid for vmid, node in owners.items() if node not in nodes):
-        text = f"these guests stay held, because their nodes are not in the cluster: {join_first(absent)}"
+        text = f"these guests stay on hold, because their nodes are not in the cluster: {join_first(absent)}"
         report.warn(f"{text}; add their nodes or move their files, then run the command again")
     guests = await tree.read_guests(cluster, {vmid: node for vmid, node in owners.items() if node in nodes})
     starting = boot_order.choose_guests(guests, await tree.read_protections(cluster))
@@ -90,7 +90,7 @@ async def release(session: Session, confirm: Callable[[], Awaitable[None]], star
         for vmid in sorted({*released} - {*started}):
             await tree.release(cluster, vmid)
         if failed := await _start_in_order(session, starting):
-            raise Failed(f"not started: {join_first(failed)}", f"remove the cause, then run `{start}`")
+            raise Failed(f"not started: {join_first(failed)}", f"fix the cause, then run `{start}`")
         report(outcome)
     return {"released": released, "started": started, "held": absent, "dry_run": dry_run}
 
@@ -104,6 +104,6 @@ async def _start_in_order(session: Session, guests: list[tree.Guest]) -> list[in
             await session.ask(guest.node, "start", vmid=guest.vmid)
             await asyncio.sleep(boot_order.startup_of(guest.text).up if guest != guests[-1] else 0)
         except ClientError as error:
-            session.report.warn(f"guest {guest.vmid} did not start: {error.message}")
+            session.report.warn(f"VM {guest.vmid} did not start: {error.message}")
             failed.append(guest.vmid)
     return failed

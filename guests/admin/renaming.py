@@ -41,11 +41,11 @@ async def renumber_guest(session: Session, vmid: int, new: int) -> Renumbered:
     old, guest = [await tree.find_guest(session.cluster, one, linearizable=False) for one in (vmid, new)]
     if guest is None or not guest.text.startswith(renumbering_lock(vmid)):
         if guest is not None and old in (None, guest):
-            session.report(f"guest {new} already has that number; nothing was changed")
+            session.report(f"VM {new} already has that ID; nothing was changed")
             return {"id": new, "node": guest.node, "changed": False}
         guest = await session.read_guest(vmid)
     await session.ask(guest.node, "renumber", vmid=vmid, new=new)
-    session.report(f"guest {vmid} is now guest {new}")
+    session.report(f"VM {vmid} is now VM {new}")
     return {"id": new, "node": guest.node, "changed": True}
 
 
@@ -65,7 +65,7 @@ async def rename_storage(session: Session, old: str, new: str) -> StorageRenamed
     if old in storages:
         section = storage_file.with_path(storages[old])._replace(name=new)
         if storages.get(new, section) != section:
-            raise Conflict(f"a storage {new} exists already", "choose another name")
+            raise Conflict(f"a storage {new} already exists", "choose another name")
         if find_paths(cluster.path).in_lab and "shared" not in storage_file.definition(section):
             raise UsageError("a lab finds a local storage by its name", "only shared storages can be renamed there")
         await _check_not_replicated(cluster, users)
@@ -104,7 +104,7 @@ async def _check_not_replicated(cluster: AsyncClient, users: dict[int, tuple[str
     for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text):
         if job.vmid in users and job.target in nodes:
             hint = f"first run `clusterctl guest replicate {job.vmid} {job.target} --remove`"
-            raise Conflict(f"guest {job.vmid} uses this storage, and is copied to {job.target}", hint)
+            raise Conflict(f"VM {job.vmid} uses this storage, and is replicated to {job.target}", hint)
 
 
 async def _move_secrets(cluster: AsyncClient, old: str, new: str) -> None:

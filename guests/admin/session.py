@@ -119,10 +119,10 @@ class Session:
                 raise
             if not (verdict := await self.cluster.quorum())["quorate"]:
                 raise NoQuorum(f"{error.message}, and this node has no quorum: {verdict['reason']}") from None
-            error.hint = f"bring {guest.node} back: no other node has the disks of guest {guest.vmid}"
+            error.hint = f"bring {guest.node} back: no other node has the disks of VM {guest.vmid}"
             if takers := await read_takers(self.cluster, guest):
-                command = f"clusterctl guest take {guest.vmid} --from {guest.node} --to {takers[0]}"
-                error.hint = f"if it is off for good, run `{command}`"
+                command = f"clusterctl guest recover {guest.vmid} --from {guest.node} --to {takers[0]}"
+                error.hint = f"if {guest.node} is powered off and will not return soon, run `{command}`"
             elif repair := await read_repair(self.cluster, guest):
                 error.hint = f"bring {guest.node} back, or {repair}"
             raise

@@ -57,9 +57,11 @@ async def change(session: Session, vmid: int, settings: Settings, *, reads_files
     for key, value in keys.items():
         session.report(f"removed {key}" if value is None else f"{key}: {value[:100]}")
     if not keys:
-        session.report(f"guest {vmid} has these settings already; nothing was changed")
+        session.report(f"VM {vmid} already has these settings; nothing was changed")
     if done["pending"]:
-        session.report.warn(f"pending until the guest is shut down and started: {', '.join(done['pending'])}")
+        session.report.warn(
+            f"these changes take effect after the VM is shut down and started: {', '.join(done['pending'])}"
+        )
     return {"id": vmid, "changed": bool(keys), "keys": keys, "pending": done["pending"]}
 
 
@@ -78,7 +80,7 @@ async def send_settings(
     if paths and not reads_files:
         raise UsageError("import-from must name a volume here", "put the image into a storage's folder `import`")
     if paths and not (await tree.require_node(session.cluster, guest.node))["local"]:
-        raise UsageError("a file can only be imported on the guest's node", f"run this command on {guest.node}")
+        raise UsageError("a file can only be imported on the VM's node", f"run this command on {guest.node}")
     storages, host = (
         Storages((await tree.read_file(session.cluster, STORAGES)).text, guest.node),
         find_paths(session.cluster.path),
@@ -113,7 +115,7 @@ async def eject(session: Session, vmid: int, drive: str | None) -> Changed:
     keys = (await session.read_guest(vmid)).keys
     drives = [key for key, value in keys.items() if DISK_KEY.fullmatch(key) and "media=cdrom" in value.split(",")]
     if drive is not None and drive not in drives:
-        raise NotFound(f"guest {vmid} has no CD drive {drive[:20]}; it has {join_names(drives) if drives else 'none'}")
+        raise NotFound(f"VM {vmid} has no CD/DVD drive {drive[:20]}; it has {join_names(drives) if drives else 'none'}")
     wanted = [drive] if drive else [key for key in drives if "cloudinit" not in volume_of(keys[key])]
     return await change(session, vmid, dict.fromkeys(wanted, "none,media=cdrom"))
 
@@ -121,6 +123,7 @@ async def eject(session: Session, vmid: int, drive: str | None) -> Changed:
 async def resize(session: Session, vmid: int, disk: str, size: int, *, relative: bool) -> Resized:
     """Enlarge a disk to `size` bytes, or by that many."""
     done = await session.ask_owner(await session.read_guest(vmid), "resize", key=disk, size=size, relative=relative)
-    outcome = "now" if done["changed"] else "already; nothing was changed"
-    session.report(f"{disk} of guest {vmid} has {format_size(done['bytes'])} {outcome}")
+    total = format_size(done["bytes"])
+    outcome = f"is now {total}" if done["changed"] else f"is already {total}; nothing was changed"
+    session.report(f"{disk} of VM {vmid} {outcome}")
     return {"id": vmid, "disk": disk, "bytes": done["bytes"], "changed": done["changed"]}

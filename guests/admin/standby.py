@@ -5,29 +5,31 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TypedDict, cast
 
-from clusterd.client import ClientError, Conflict, UsageError
-from clusterd.paths import REPLICATION_JOBS
+from clusterd.client import ClientError, ConfigRefused, Conflict, UsageError
+from clusterd.paths import REPLICATION_JOBS, STORAGES
 from clusterd.text import format_age
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.tree import Change, Guest
 from guests.config import jobs
+from guests.config.machine import parse_machine
+from guests.config.storage import Storages
 
 
 class Protected(TypedDict):
     """The protection of a guest.
 
-    patience_s:      the seconds that it survives without quorum.
+    grace_period_s:  the seconds that it survives without quorum.
     restart_after_s: the seconds from the failure of its node until its restart.
     nodes:           the nodes that can restart it.
-    asks:            they only have a copy of its disks, so they wait for `guest take`.
+    automatic:       False if those nodes have only a replica of its disks, and wait for `guest recover`.
     """
 
     id: int
-    patience_s: int
+    grace_period_s: int
     restart_after_s: float
     nodes: list[str]
-    asks: bool
+    automatic: bool
     dry_run: bool
 
 
@@ -60,11 +62,34 @@ async def protect(session: Session, guest: Guest, patience: int, *, dry_run: boo
 
     patience: seconds without quorum after which the guest's node kills the guest.
     """
+    if await _has_only_replicas(session, guest):
+        session.report.warn(
+            f"VM {guest.vmid} has local disks, and other nodes have only a replica: "
+            f"if {guest.node} fails, the VM is not restarted automatically"
+        )
     done = await session.ask_owner(guest, "protect", patience=patience, dry_run=dry_run)
     if not dry_run:
         await tree.forget_suspension(session.cluster, guest.vmid)
-    session.report(f"guest {guest.vmid} {'can be' if dry_run else 'is'} protected")
-    return cast(Protected, {"id": guest.vmid, **done, "dry_run": dry_run})
+    session.report(f"VM {guest.vmid} {'can be added to HA' if dry_run else 'is an HA guest'}")
+    return {
+        "id": guest.vmid,
+        "grace_period_s": done["patience_s"],
+        "restart_after_s": done["restart_after_s"],
+        "nodes": done["nodes"],
+        "automatic": not done["asks"],
+        "dry_run": dry_run,
+    }
+
+
+async def _has_only_replicas(session: Session, guest: Guest) -> bool:
+    """Return True if a guest has local disks that are replicated."""
+    if not await tree.read_holders(session.cluster, guest.vmid):
+        return False
+    storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, guest.node)
+    try:
+        return bool(storages.local_volumes(parse_machine(guest.vmid, guest.text).disks))
+    except ConfigRefused:  # the guest's node refuses the request, and gives the reason
+        return False
 
 
 async def unprotect(session: Session, vmid: int) -> Unprotected:
@@ -72,11 +97,11 @@ async def unprotect(session: Session, vmid: int) -> Unprotected:
     guest = await session.read_guest(vmid)
     was_suspended = await tree.forget_suspension(session.cluster, vmid)
     if was_suspended and await tree.read_protection(session.cluster, vmid) is None:
-        session.report(f"guest {vmid} stays unprotected")
+        session.report(f"VM {vmid} stays without HA")
         return {"id": vmid, "changed": False}
     done = await session.ask_owner(guest, "unprotect")
-    outcome = "is no longer protected" if done["changed"] else "was not protected; nothing was changed"
-    session.report(f"guest {vmid} {outcome}")
+    outcome = "is no longer an HA guest" if done["changed"] else "was not an HA guest; nothing was changed"
+    session.report(f"VM {vmid} {outcome}")
     return cast(Unprotected, {"id": vmid, **done})
 
 
@@ -93,7 +118,7 @@ async def replicate(
     if remove:
         return await _stop_replication(session, vmid, node)
     done = await session.ask_owner(await session.read_guest(vmid), "replicate", node=node, schedule=schedule)
-    session.report(f"{done['node']} has a copy of guest {vmid}, which is updated every {format_age(done['every_s'])}")
+    session.report(f"{done['node']} has a replica of VM {vmid}, updated every {format_age(done['every_s'])}")
     return cast(Replicated, {"id": vmid, **done})
 
 
@@ -114,11 +139,11 @@ async def _stop_replication(session: Session, vmid: int, node: str) -> Replicati
     try:
         had_copy = (await session.ask(node, "remove-copy", vmid=vmid))["changed"]
     except ClientError as error:
-        report.warn(f"a copy on {node} would remain: {error.message}")
+        report.warn(f"any replica on {node} could not be removed: {error.message}")
     is_copied = any(job.vmid == vmid for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text))
     if change.parts and not is_copied and vmid in await tree.read_protections(cluster):
-        report.warn(f"guest {vmid} is still protected, but no node can restart it: run `clusterctl guest unprotect`")
+        report.warn(f"VM {vmid} is still an HA guest, but no node can restart it: run `clusterctl ha remove {vmid}`")
     changed = bool(change.parts) or had_copy
-    outcome = f"is no longer copied to {node}" if changed else f"was not copied to {node}; nothing was changed"
-    report(f"guest {vmid} {outcome}")
+    outcome = f"is no longer replicated to {node}" if changed else f"was not replicated to {node}; nothing was changed"
+    report(f"VM {vmid} {outcome}")
     return {"id": vmid, "node": node, "changed": changed}

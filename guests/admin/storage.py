@@ -61,8 +61,8 @@ def allow(given: str, *, dry_run: bool) -> PlaceChanged:
     """
     place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
     if place not in listed and allowed.is_dangerous(place):
-        text = f"{place} is a directory of the system, where volumes could give others control of this host"
-        raise UsageError(text, "choose a directory of its own, such as /srv/guests")
+        text = f"{place} is a system directory, where volumes could give others control of this host"
+        raise UsageError(text, "choose a dedicated directory, such as /srv/guests")
     return _save(place, listed, listed if place in listed else [*listed, place], "allowed", dry_run)
 
 
@@ -82,9 +82,9 @@ def _resolve(given: str) -> str:
     """Normalize a storage location to the form used in the allow list. Raises Denied unless the user is root."""
     _require_root()
     try:
-        return call_within(_TIMEOUT, partial(allowed.resolve_place, given), "the place did not respond")
+        return call_within(_TIMEOUT, partial(allowed.resolve_place, given), "the location is not responding")
     except ConfigRefused as error:
-        raise UsageError(error.message, "`clusterctl storage list` shows the place of each storage") from None
+        raise UsageError(error.message, "`clusterctl storage list` shows the location of each storage") from None
 
 
 def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> PlaceChanged:
@@ -117,7 +117,7 @@ def allow_configured(
     for storage in Storages(*read()).usable():
         place = _find_place(storage)
         if place not in listed and allowed.is_dangerous(place):
-            warn(f"storage {storage.name} is not allowed for guests: {place} is a directory of the system")
+            warn(f"storage {storage.name} is not allowed for guests: {place} is a system directory")
             continue
         if place not in listed:
             listed.append(place)

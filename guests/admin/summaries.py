@@ -19,22 +19,30 @@ def describe_start(command: str) -> str:
 
 def describe_takeover(takeover: Takeover, start_command: str) -> str:
     """Describe how a guest starts on the node that has taken it."""
-    return "It is protected, so it starts by itself." if takeover.protected else describe_start(start_command)
+    return "It is an HA guest, so it starts automatically." if takeover.protected else describe_start(start_command)
 
 
 def describe_remaining(result: Drained) -> str:
     """Name the guests that stay on a drained node. Return "" if all have moved."""
     left = [guest["id"] for guest in result["guests"] if guest["error"]]
-    return f"{len(left)} of {len(result['guests'])} guests stay on {result['node']}: {format_ids(left)}" if left else ""
+    return (
+        f"{len(left)} of {len(result['guests'])} guests are still on {result['node']}: {format_ids(left)}"
+        if left
+        else ""
+    )
 
 
 def describe_protection(result: Protected, owner: str) -> list[str]:
     """Describe what happens to a protected guest without quorum, and if its node `owner` fails."""
     after, nodes = f"{result['restart_after_s']:g} s", " or ".join(result["nodes"])
-    offer = f"offers its copy after {after}, and waits for `clusterctl guest take`"
-    killed = f"Without quorum, it runs on, and is killed after {result['patience_s']} s."
-    restarted = f"If {owner} fails, {nodes} {offer if result['asks'] else f'restarts it after {after}'}."
-    return [killed, restarted]
+    fenced = f"The VM is stopped if its node has no quorum for {result['grace_period_s']} s (the grace period)."
+    if result["automatic"]:
+        return [fenced, f"If {owner} fails, {nodes} restarts the VM after {after}."]
+    return [
+        fenced,
+        f"If {owner} fails, the VM is not restarted automatically. To start it from its replica on {nodes},",
+        f"wait {after}, then run: clusterctl guest recover {result['id']} --from {owner}",
+    ]
 
 
 def describe_rule(row: RuleRow) -> str:

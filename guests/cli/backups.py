@@ -25,15 +25,17 @@ if TYPE_CHECKING:
 @command
 @guest_id
 @argument("storage", "a directory storage; default: local", required=False)
-@click.option("--every", metavar="T", type=Value(parse_duration), help="repeat it, such as 6h, 1d or 7d")
-@click.option("--at", metavar="HH:MM", type=Value(parse_time), help=f"counted from this time; default: {DEFAULT_TIME}")
+@click.option("--every", metavar="T", type=Value(parse_duration), help="repeat at this interval, such as 6h, 1d or 7d")
+@click.option(
+    "--at", metavar="HH:MM", type=Value(parse_time), help=f"start the interval at this time; default: {DEFAULT_TIME}"
+)
 @click.option(
     "--keep",
     metavar="N",
     type=Value(lambda text: parse_keep(text) and text),
-    help=f"such as daily=7,monthly=6; default: the last {DEFAULT_KEEP}",
+    help=f"retention, such as daily=7,monthly=6; default: the last {DEFAULT_KEEP}",
 )
-@click.option("--remove", is_flag=True, help="end the schedule, and keep the backups")
+@click.option("--remove", is_flag=True, help="remove the schedule, but keep the backups")
 @with_session
 async def backup(
     ui: Terminal,
@@ -45,13 +47,15 @@ async def backup(
     keep: str | None,
     remove: bool,
 ) -> None:
-    """Back a guest up, also while it runs.
+    """Back up a guest, even while it runs.
 
-    With --every, also by a schedule. Only scheduled backups expire.
+    With --every, the backup is repeated on a schedule. Only scheduled backups
+    are deleted automatically.
     """
     if (remove and (storage or every)) or ((at or keep) and not every):
         raise UsageError(
-            "--at and --keep need --every, and --remove stands alone", "see `clusterctl guest backup --help`"
+            "--at and --keep need --every, and --remove takes no storage or --every",
+            "see `clusterctl guest backup --help`",
         )
     if remove:
         print_result(ui, await backups.unschedule(session, vmid))
@@ -61,7 +65,7 @@ async def backup(
 
 
 @command
-@argument("vmid", "only those of this guest", number(1, (1 << 32) - 1), metavar="ID", required=False)
+@argument("vmid", "list only the backups of this guest", number(1, (1 << 32) - 1), metavar="ID", required=False)
 @with_session
 async def list_backups(ui: Terminal, session: Session, vmid: int | None) -> None:
     """List the backups of guests."""
@@ -87,15 +91,15 @@ async def list_backups(ui: Terminal, session: Session, vmid: int | None) -> None
 @argument("backup", "its name from `guest backups`")
 @new_id
 @click.option("--on", metavar="NODE", type=MEMBER, help="restore it on this node")
-@click.option("--storage", metavar="NAME", help="for its disks; default: where they were")
+@click.option("--storage", metavar="NAME", help="the storage for its disks; default: the original one")
 @with_session
 async def restore(
     ui: Terminal, session: Session, backup: str, new: int | None, on: str | None, storage: str | None
 ) -> None:
-    """Create a guest from a backup.
+    """Restore a backup as a new guest.
 
-    The backup is verified first. No guest is overwritten. Beside its original,
-    the guest gets new MAC addresses and a new UUID.
+    The backup is verified first, and no guest is overwritten. If the original
+    guest still exists, the new one gets new MAC addresses and a new UUID.
     """
     result = await backups.restore(session, backup, new, on, storage)
     print_result(ui, result, describe_start(start_command(ui, result["id"])))

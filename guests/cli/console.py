@@ -31,10 +31,10 @@ _MAX_WAIT, _RETRY = 180.0, 0.5  # seconds to wait for a service, and between two
 @guest_id
 @with_session
 async def console(ui: Terminal, session: Session, vmid: int) -> None:
-    """Attach to a guest's serial port, on any node.
+    """Open a guest's serial console, from any node.
 
-    The console follows the guest when it moves, and waits for services that
-    restart. Press Ctrl-O to leave.
+    The console stays connected when the guest migrates or a service restarts.
+    Press Ctrl-O to leave. For the graphical console, see `clusterctl guest vnc`.
     """
     if ui.json:
         raise UsageError("a console has no --json")
@@ -52,7 +52,7 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
                         node, "console", vmid=vmid, backlog=_ALL if screen.run else _RECENT
                     ) as call:
                         screen.on_attached(guest.node, await call.expect("attached"))
-                        _notify(f"guest {vmid} on {guest.node}; {leave}")
+                        _notify(f"VM {vmid} on {guest.node}; {leave}")
                         waiting = None
                         if not await _relay(screen, call, keys, reading):
                             return
@@ -61,7 +61,7 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
                         raise
                 before, guest = guest.node, await session.read_guest(vmid)
                 if guest.node == before:
-                    _notify(f"guest {vmid} is off")
+                    _notify(f"VM {vmid} is off")
                     return
             except (Failed, OutcomeUnknown, NoDaemon, Timeout) as error:
                 if not screen.run or (waiting and not waiting.left):

@@ -27,14 +27,14 @@ from guests.admin.summaries import describe_start
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 from guests.cluster.tree import Guest
 
-new_id = argument("new", "its number; default: the next free one", number(LEAST_ID, MAX_ID), required=False)
+new_id = argument("new", "its ID; default: the next free one", number(LEAST_ID, MAX_ID), required=False)
 
 
 @command
-@argument("vmid", "its number; default: the next free one", number(LEAST_ID, MAX_ID), metavar="ID", required=False)
-@click.option("--name", metavar="NAME", help="a name like that of a host")
+@argument("vmid", "its ID; default: the next free one", number(LEAST_ID, MAX_ID), metavar="ID", required=False)
+@click.option("--name", metavar="NAME", help="the VM's name, in the form of a host name")
 @click.option("--memory", metavar="MIB", type=number(*MEMORY_RANGE), help="memory in MiB; default: 2048")
-@click.option("--cores", metavar="N", type=number(*CORES_RANGE), help="number of processors; default: 1")
+@click.option("--cores", metavar="N", type=number(*CORES_RANGE), help="number of vCPUs; default: 1")
 @click.option(
     "--disk",
     "disks",
@@ -44,17 +44,17 @@ new_id = argument("new", "its number; default: the next free one", number(LEAST_
     help="add a disk, such as local:32 for 32 GiB",
 )
 @click.option("--import", "image", metavar="FILE", type=LOCAL_FILE, help="fill the first disk from this image")
-@click.option("--cdrom", metavar="VOLUME", help="insert a CD, such as local:iso/debian.iso")
+@click.option("--cdrom", metavar="VOLUME", help="insert an ISO image, such as local:iso/debian.iso")
 @click.option(
-    "--net", "bridges", metavar="BRIDGE", multiple=True, help="add a network card, such as vmbr0 or vmbr0,tag=10"
+    "--net", "bridges", metavar="BRIDGE", multiple=True, help="add a network interface, such as vmbr0 or vmbr0,tag=10"
 )
 @click.option("--onboot", is_flag=True, help="start it whenever its node boots")
-@click.option("--emulate", is_flag=True, help="emulate the processor, on hosts without KVM")
-@click.option("--demo", is_flag=True, help="a tiny guest that counts, for trying things out")
+@click.option("--emulate", is_flag=True, help="emulate the CPU, on hosts without KVM")
+@click.option("--demo", is_flag=True, help="create a tiny test VM that prints a counter")
 @click.option("--on", metavar="NODE", type=MEMBER, help="create it on this node; default: the local one")
 @with_session
 async def create(ui: Terminal, session: Session, vmid: int | None, on: str | None, **settings: Any) -> None:
-    """Create a guest and its disks.
+    """Create a VM and its disks.
 
     For other hardware, such as UEFI, use `guest set` afterwards.
     """
@@ -68,10 +68,10 @@ async def create(ui: Terminal, session: Session, vmid: int | None, on: str | Non
 @click.option("--name", metavar="NAME", help="the clone's name")
 @click.option("--full", is_flag=True, help="copy a template's disks instead of linking them")
 @click.option("--storage", metavar="NAME", help="copy the disks to this storage")
-@click.option("--on", metavar="NODE", type=MEMBER, help="move the clone to this node")
+@click.option("--on", metavar="NODE", type=MEMBER, help="migrate the clone to this node")
 @with_session
 async def clone(ui: Terminal, session: Session, vmid: int, new: int | None, on: str | None, **settings: Any) -> None:
-    """Create a guest as a copy of another one.
+    """Clone a guest or a template.
 
     The clone gets new MAC addresses and a new UUID. A template cannot be changed
     or destroyed while clones are linked to its disks.
@@ -89,17 +89,17 @@ async def destroy(ui: Terminal, session: Session, vmid: int, yes: bool) -> None:
 
     async def confirm(guest: Guest) -> None:
         name = f" ({guest.keys['name'][:128]!r})" if "name" in guest.keys else ""
-        await ask_user(session, f"Destroy guest {vmid}{name} and all its disks?", yes)
+        await ask_user(session, f"Destroy VM {vmid}{name} and all its disks?", yes)
 
     print_result(ui, await destroy_guest(session, vmid, confirm))
 
 
 @command
 @guest_id
-@argument("new", "a free number", number(LEAST_ID, MAX_ID))
+@argument("new", "a free ID", number(LEAST_ID, MAX_ID))
 @with_session
 async def renumber(ui: Terminal, session: Session, vmid: int, new: int) -> None:
-    """Give a stopped guest another number.
+    """Change the ID of a stopped guest.
 
     Its volumes are renamed too. If the command is interrupted, the guest
     cannot start until you run it again.
@@ -111,10 +111,10 @@ async def renumber(ui: Terminal, session: Session, vmid: int, new: int) -> None:
 @click.option("--dry-run", is_flag=True, help="print it without reserving it")
 @with_session
 async def next_id(ui: Terminal, session: Session, dry_run: bool) -> None:
-    """Reserve and print the next free number.
+    """Reserve and print the next free guest ID.
 
-    Nobody else is given the number within an hour. The range is the option
-    next-id in datacenter.cfg.
+    The ID stays reserved for one hour. The option next-id in datacenter.cfg sets
+    the range of IDs.
     """
     result = await reserve_number(session.cluster, dry_run=dry_run)
     ui.print_answer(result, lambda: str(result["id"]))

@@ -1,4 +1,4 @@
-"""`maintenance on` and `off`."""
+"""`ha pause` and `ha resume`."""
 
 from __future__ import annotations
 
@@ -21,19 +21,20 @@ from guests.config.maintenance import parse_length
     metavar="T",
     type=Value(parse_length),
     default="30m",
-    help="end after T; default: 30m, at most 1d",
+    help="resume HA after T; default: 30m, at most 1d",
 )
 @with_session
 async def on(ui: Terminal, session: Session, seconds: int) -> None:
-    """Suspend the fencing and restart of guests.
+    """Pause HA in the whole cluster.
 
-    Protected guests then run on without quorum, such as while a switch reboots,
-    and none is restarted automatically. Run it again to set a new end. The
-    fencing of Pacemaker, DLM and sbd goes on.
+    Use this before you interrupt the network, for example to reboot a switch. HA
+    guests then keep running without quorum, and none is restarted automatically.
+    To change the end of the pause, run the command again. Fencing by Pacemaker,
+    DLM and sbd is not paused.
     """
     result = await maintenance.turn_on(session, seconds)
     notes = (
-        [f"Maintenance ends at {format_moment(end)}, or with: clusterctl maintenance off"]
+        [f"HA resumes at {format_moment(end)}. To resume it earlier, run: clusterctl ha resume"]
         if (end := result["until"])
         else []
     )
@@ -43,5 +44,5 @@ async def on(ui: Terminal, session: Session, seconds: int) -> None:
 @command
 @with_session
 async def off(ui: Terminal, session: Session) -> None:
-    """Fence and restart protected guests again."""
+    """Resume HA after a pause."""
     print_result(ui, await maintenance.turn_off(session))

@@ -1,4 +1,4 @@
-"""`guest migrate`, `drain` and `take`."""
+"""`guest migrate`, `drain` and `recover`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from clusterd.cli import options
-from clusterd.cli.declare import argument, command
+from clusterd.cli.declare import argument, command, old_spelling
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, SECONDS, Value, number, one_of
@@ -37,7 +37,7 @@ def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:
         metavar="S",
         type=SECONDS,
         default=DEFAULT_MAX_PAUSE,
-        help="stop the guest for at most S seconds; default: 2",
+        help="pause the VM for at most S seconds; default: 2",
     )
     @click.option("--bwlimit", metavar="K", type=number(0, 1 << 40), help="copy at most K KiB per second; 0: no limit")
     @options.dry_run
@@ -54,30 +54,30 @@ def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:
 @command
 @guest_id
 @other_node
-@click.option("--online", is_flag=True, help="move the guest even if it is running")
+@click.option("--online", is_flag=True, help="migrate the VM while it runs (live migration)")
 @_transfer_options
 @with_session
 async def migrate(
     ui: Terminal, session: Session, vmid: int, node: str, online: bool, transfer: Transfer, dry_run: bool
 ) -> None:
-    """Move a guest and its local disks to another node.
+    """Migrate a guest to another node.
 
-    The defaults are in datacenter.cfg. If anything fails, or you press Ctrl-C,
-    the guest stays where it is.
+    Its local disks are copied too. If anything fails, or you press Ctrl-C, the
+    guest stays where it is. The defaults of the options are in datacenter.cfg.
     """
     print_result(ui, await move.migrate(session, vmid, node, transfer, online=online, dry_run=dry_run))
 
 
 @command
 @argument("node", "the node to empty", MEMBER)
-@click.option("--to", metavar="NODE", type=MEMBER, help="move all of them to this node")
+@click.option("--to", metavar="NODE", type=MEMBER, help="migrate all guests to this node")
 @_transfer_options
 @with_session
 async def drain(ui: Terminal, session: Session, node: str, to: str | None, transfer: Transfer, dry_run: bool) -> int:
-    """Move all guests away from a node.
+    """Migrate all guests away from a node.
 
-    By default, a guest goes to the node that has a copy of its disks, else to the
-    one with the most free memory. Exits 1 if any guest stays.
+    By default, a guest goes to a node that has its replica, or else to the node
+    with the most free memory. Exits with 1 if any guest could not be migrated.
     """
     result = await move.drain(session, node, to, transfer, dry_run=dry_run)
     if remaining := describe_remaining(result):
@@ -91,27 +91,36 @@ async def drain(ui: Terminal, session: Session, node: str, to: str | None, trans
 
 @command
 @guest_id
-@click.option("--from", "source", metavar="NODE", type=MEMBER, required=True, help="the node that is off")
-@click.option("--to", metavar="NODE", type=MEMBER, help="default: the node with the newest copy, or this one")
-@click.option("-y", "--yes", is_flag=True, help="confirm that the node is switched off")
-@click.option("--use-copy", is_flag=True, help="confirm the loss of all changes since the copy")
+@click.option("--from", "source", metavar="NODE", type=MEMBER, required=True, help="the failed node")
+@click.option("--to", metavar="NODE", type=MEMBER, help="default: the node with the newest replica, or this one")
+@click.option("-y", "--yes", is_flag=True, help="confirm that the node is powered off")
+@click.option("--use-replica", is_flag=True, help="confirm that changes newer than the replica are lost")
+@old_spelling("--use-copy", "use_replica", is_flag=True)
 @options.dry_run
 @with_session
 async def take(
-    ui: Terminal, session: Session, vmid: int, source: str, to: str | None, yes: bool, use_copy: bool, dry_run: bool
+    ui: Terminal,
+    session: Session,
+    vmid: int,
+    source: str,
+    to: str | None,
+    yes: bool,
+    use_replica: bool,
+    dry_run: bool,
 ) -> None:
-    """Take a guest from a node that is off.
+    """Recover a guest from a failed node.
 
-    A node that is only cut off still runs its guests. Make sure that it is off.
+    This assigns the guest to another node. First make sure that the failed node
+    is powered off: a node that has only lost its network still runs its guests.
     """
     notes = []
 
     async def confirm(takeover: Takeover) -> None:
         if not takeover.fenced:
-            await ask_user(session, f"Is {source} switched off?", yes)
+            await ask_user(session, f"Is {source} powered off?", yes)
         if takeover.copy_time:
             age = format_age(time.time() - takeover.copy_time)
-            await ask_user(session, f"Use the copy that is {age} old?", use_copy, "--use-copy")
+            await ask_user(session, f"Use the replica, which is {age} old?", use_replica, "--use-replica")
         notes.append(describe_takeover(takeover, start_command(ui, vmid)))
 
     result = await move.take(session, vmid, source, to or None, confirm, dry_run=dry_run)

@@ -18,7 +18,7 @@ _LIST = Value(lambda text: text.split(","))
 
 
 @command
-@argument("guests", "the guests' numbers", number(1, (1 << 32) - 1), metavar="ID", nargs=-1, required=False)
+@argument("guests", "the guests' IDs", number(1, (1 << 32) - 1), metavar="ID", nargs=-1, required=False)
 @click.option("--nodes", metavar="A,B", type=_LIST, help="allow only these nodes")
 @click.option("--sites", metavar="A,B", type=_LIST, help="allow only the nodes of these sites")
 @click.option("--together", is_flag=True, help="keep the guests on one node")
@@ -33,10 +33,11 @@ async def rule(
     sites: list[str] | None,
     **flags: bool,
 ) -> None:
-    """Show or set where guests may run.
+    """Show or set affinity rules.
 
-    Restarts, `drain` and maintenance obey the rules. After a failure, together
-    and apart give way. Setting a rule moves no guest.
+    The rules say on which nodes guests may run. Failover, `guest drain` and node
+    maintenance follow them. During a failover, --together and --apart may be broken
+    so that the guest can start. Setting a rule does not migrate any guest.
     """
     if sum(flags.values()) > 1:
         raise UsageError("--together, --apart and --remove cannot be combined")
@@ -52,4 +53,4 @@ async def rule(
         for row in rows
         for line in (f"{row['id']}: {describe_rule(row)}", *(f"     broken: {one}" for one in row["broken"]))
     ]
-    ui.print_answer({"rules": rows}, lambda: "\n".join(map(printable, lines)) or "There are no rules.")
+    ui.print_answer({"rules": rows}, lambda: "\n".join(map(printable, lines)) or "There are no affinity rules.")

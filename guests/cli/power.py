@@ -25,11 +25,13 @@ async def start(ui: Terminal, session: Session, vmid: int) -> None:
 
 @command
 @guest_id
-@click.option("--timeout", metavar="S", type=SECONDS, help="give up after S seconds; default: its `down`, or 180")
-@click.option("--force", is_flag=True, help="after that time, stop it")
+@click.option(
+    "--timeout", metavar="S", type=SECONDS, help="give up after S seconds; default: `down` in startup, or 180"
+)
+@click.option("--force", is_flag=True, help="power the guest off after the timeout")
 @with_session
 async def shutdown(ui: Terminal, session: Session, vmid: int, timeout: float | None, force: bool) -> None:
-    """Press a guest's power button; wait until it is off."""
+    """Shut a guest down cleanly, and wait until it is off."""
     print_result(ui, await power.switch(session, vmid, "shutdown", timeout=timeout, force=force))
 
 
@@ -37,7 +39,7 @@ async def shutdown(ui: Terminal, session: Session, vmid: int, timeout: float | N
 @guest_id
 @with_session
 async def stop(ui: Terminal, session: Session, vmid: int) -> None:
-    """Switch a guest off, like pulling the plug."""
+    """Power a guest off at once, without a shutdown."""
     print_result(ui, await power.switch(session, vmid, "stop"))
 
 
@@ -45,7 +47,7 @@ async def stop(ui: Terminal, session: Session, vmid: int) -> None:
 @guest_id
 @with_session
 async def reset(ui: Terminal, session: Session, vmid: int) -> None:
-    """Press a guest's reset button."""
+    """Reset a VM, as its reset button would."""
     print_result(ui, await power.switch(session, vmid, "reset"))
 
 
@@ -54,12 +56,12 @@ async def reset(ui: Terminal, session: Session, vmid: int) -> None:
 @options.dry_run
 @with_session
 async def release(ui: Terminal, session: Session, yes: bool, dry_run: bool) -> None:
-    """After a restore, let the guests run again.
+    """Let guests start again after a cluster restore.
 
-    Restored guests are held, because the original cluster may still run them. This
-    releases all of them, and starts those that would start after a boot.
-    `guest start` releases a single one.
+    After `clusterctl restore`, all guests are on hold, because the original cluster
+    may still be running them. This command releases all guests, and starts those
+    that would start at boot. `guest start` releases a single guest.
     """
-    question = "If the original cluster still runs these guests, their disks are destroyed. Is it off?"
+    question = "A guest that runs in both clusters corrupts its disks. Is the original cluster powered off?"
     confirm = partial(ask_user, session, question, yes)
     print_result(ui, await power.release(session, confirm, start_command(ui, "ID"), dry_run=dry_run))

@@ -28,8 +28,8 @@ from guests.cluster import tree
 from guests.cluster.overview import read_overview
 from guests.config.machine import parse_machine
 
-_VMID = Parameter("vmid", "The number of the guest.", "<integer> (100 - 999999999)", integer(1))
-_KEY, _KEYS = r"[a-z][\w-]*", "Each key of its file is an option, such as --memory 2048."
+_VMID = Parameter("vmid", "The ID of the VM.", "<integer> (100 - 999999999)", integer(1))
+_KEY, _KEYS = r"[a-z][\w-]*", "Each configuration key is an option, such as --memory 2048."
 _ABBREVIATED = {"sshkey": "sshkeys", "core": "cores", "socket": "sockets"}
 """The abbreviations of options that are common in guides. The first is in Proxmox VE's own."""
 
@@ -45,23 +45,23 @@ def _number(name: str, text: str) -> Parameter:
 
 
 COMMANDS = (
-    _command("config", "show_config", "Print the guest's configuration."),
+    _command("config", "show_config", "Print the VM's configuration."),
     _command(
         "clone",
         "clone",
-        "Create a copy of the guest, or a linked clone of a template.",
+        "Create a full clone of the VM, or a linked clone of a template.",
         Parameter("name", "The clone's name.", "<string>"),
         Parameter("full", "Copy a template's disks instead of linking them."),
         Parameter("storage", "Copy the disks to this storage.", "<storage>"),
         Parameter("target", "The node for the clone.", "<string>"),
-        arguments=(_VMID, Parameter("newid", "The clone's number.", "<integer>", integer(LEAST_ID))),
+        arguments=(_VMID, Parameter("newid", "The clone's ID.", "<integer>", integer(LEAST_ID))),
     ),
     _command("cloudinit update", "update_seed", "Check the settings for cloud-init. Each start builds its drive."),
-    _command("create", "create", f"Create a guest. {_KEYS}", Parameter("start", "Start it."))._replace(others=_KEY),
+    _command("create", "create", f"Create a VM. {_KEYS}", Parameter("start", "Start it."))._replace(others=_KEY),
     _command(
         "destroy",
         "destroy",
-        "Remove the guest and its disks.",
+        "Remove the VM and its disks.",
         Parameter("purge", "Accepted: its jobs are always removed."),
     ),
     *(
@@ -98,40 +98,40 @@ COMMANDS = (
         Parameter("verbose", "Describe all commands."),
         arguments=(Parameter("command", "The command to describe.", "<string>", optional=True),),
     ),
-    _command("list", "list_guests", "List the guests of this node.", arguments=()),
+    _command("list", "list_guests", "List the VMs of this node.", arguments=()),
     _command(
         "migrate",
         "migrate",
-        "Move the guest to another node.",
-        Parameter("online", "Move it even if it is running."),
+        "Migrate the VM to another node.",
+        Parameter("online", "Use live migration if the VM is running."),
         Parameter("migration_network", "The network to copy over.", "<CIDR>"),
         Parameter("migration_type", "Encrypt the memory, or not.", "<insecure | secure>"),
         _number("bwlimit", "The limit in KiB per second."),
         Parameter("with-local-disks", "Accepted for scripts: local disks are always copied."),
-        arguments=(_VMID, Parameter("target", "The other node.", "<string>")),
+        arguments=(_VMID, Parameter("target", "The target node.", "<string>")),
     ),
     _command(
         "reboot",
         "reboot",
-        "Shut the guest down and start it, which applies pending changes.",
+        "Shut the VM down and start it, which applies pending changes.",
         _number("timeout", "The seconds to wait for the shutdown."),
     ),
-    _command("reset", "reset", "Press the guest's reset button."),
+    _command("reset", "reset", "Reset the VM."),
     _command(
-        "set", "set_keys", f"Change the guest. {_KEYS}", Parameter("delete", "The keys to remove.", "<list>")
+        "set", "set_keys", f"Change the VM. {_KEYS}", Parameter("delete", "The keys to remove.", "<list>")
     )._replace(others=_KEY),
     _command(
         "shutdown",
         "shut_down",
-        "Press the guest's power button, and wait until it is off.",
+        "Shut the VM down cleanly, and wait until it is off.",
         _number("timeout", "The seconds to wait."),
         Parameter("forceStop", "After that time, stop it."),
     ),
-    _command("start", "start", "Start the guest."),
-    _command("status", "show_status", "Print the guest's state."),
-    _command("stop", "stop", "Switch the guest off at once."),
-    _command("template", "template", "Turn the guest into a template."),
-    _command("terminal", "terminal", "Attach to the guest's serial port."),
+    _command("start", "start", "Start the VM."),
+    _command("status", "show_status", "Print the VM's state."),
+    _command("stop", "stop", "Power the VM off at once."),
+    _command("template", "template", "Turn the VM into a template."),
+    _command("terminal", "terminal", "Open the VM's serial console."),
 )
 
 
@@ -235,8 +235,8 @@ async def _reboot(ui: Terminal, session: Session, vmid: int, timeout: int | None
 @with_session
 async def _check_seed(ui: Terminal, session: Session, vmid: int) -> None:
     if not parse_machine(vmid, (await session.read_guest(vmid)).text).seed:
-        raise Conflict(f"guest {vmid} has no drive for cloud-init", f"run `qm set {vmid} --ide2 local:cloudinit`")
-    session.report(f"guest {vmid} gets its settings for cloud-init at its next start, or at `qm reboot {vmid}`")
+        raise Conflict(f"VM {vmid} has no drive for cloud-init", f"run `qm set {vmid} --ide2 local:cloudinit`")
+    session.report(f"VM {vmid} gets its settings for cloud-init at its next start, or at `qm reboot {vmid}`")
 
 
 def show_help(command: str | None, verbose: bool | None) -> int:

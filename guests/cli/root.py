@@ -1,11 +1,11 @@
-"""Lists the commands `guest`, `maintenance` and `storage`. clusterd/cli/root.py shows how to add one."""
+"""Lists the commands `guest`, `ha` and `storage`. clusterd/cli/root.py shows how to add one."""
 
 from __future__ import annotations
 
 from clusterd.cli.declare import Group
 
 GUEST = Group(
-    "Run and move virtual machines.",
+    "Run and migrate virtual machines (VMs).",
     {
         "list": "guests.cli.show:list_guests",
         "status": "guests.cli.show:status",
@@ -18,10 +18,12 @@ GUEST = Group(
         "renumber": "guests.cli.create:renumber",
         **{word: f"guests.cli.power:{word}" for word in ("start", "shutdown", "stop", "reset")},
         "console": "guests.cli.console:console",
-        "screen": "guests.cli.screen:screen",
+        "vnc": "guests.cli.screen:screen",
         "log": "guests.cli.show:log",
-        **{word: f"guests.cli.move:{word}" for word in ("migrate", "drain", "take")},
-        **{word: f"guests.cli.standby:{word}" for word in ("protect", "unprotect", "replicate")},
+        "migrate": "guests.cli.move:migrate",
+        "drain": "guests.cli.move:drain",
+        "recover": "guests.cli.move:take",
+        "replicate": "guests.cli.standby:replicate",
         "rule": "guests.cli.placement:rule",
         "backup": "guests.cli.backups:backup",
         "backups": "guests.cli.backups:list_backups",
@@ -29,20 +31,32 @@ GUEST = Group(
         "release": "guests.cli.power:release",
         "next-id": "guests.cli.create:next_id",
     },
+    aliases={  # the words of version 0.4.0
+        "take": "recover",
+        "screen": "vnc",
+        "protect": "guests.cli.standby:protect",
+        "unprotect": "guests.cli.standby:unprotect",
+    },
     topics={
         "list, status, log": "Show all guests, one guest, or its events",
-        "import, resize, eject": "Change a guest's disks and CDs",
-        "template, clone": "Make a template, or a copy of a guest",
-        "renumber, next-id": "Change or reserve a guest's number",
-        "shutdown, stop, reset": "The power button, the plug, the reset button",
-        "console, screen": "Use a guest's serial port or its screen",
-        "protect, unprotect": "Restart a guest elsewhere if its node fails",
-        "backup, backups": "Back a guest up, or list the backups",
+        "import, resize, eject": "Change a VM's disks, or eject an ISO image",
+        "template, clone": "Make a template, or clone a guest",
+        "renumber, next-id": "Change or reserve a guest's ID",
+        "shutdown, stop, reset": "Shut down, power off or reset a guest",
+        "console, vnc": "Open the serial or the graphical console",
+        "backup, backups": "Back up a guest, or list the backups",
     },
 )
-MAINTENANCE = Group(
-    "Suspend the fencing and restart of guests in the whole cluster.",
-    {word: f"guests.cli.maintenance:{word}" for word in ("on", "off")},
+HA = Group(
+    "Manage high availability (HA): restart guests when their node fails.",
+    {
+        "status": "guests.cli.ha_status:status",
+        "add": "guests.cli.standby:protect",
+        "remove": "guests.cli.standby:unprotect",
+        "pause": "guests.cli.maintenance:on",
+        "resume": "guests.cli.maintenance:off",
+    },
+    aliases={"on": "pause", "off": "resume"},  # `maintenance on` and `off` of version 0.4.0
 )
 STORAGE = Group(
     "Allow and rename the storages of guests.",

@@ -22,8 +22,8 @@ from clusterd.client import AsyncClient
 from clusterd.text import printable
 from guests.admin.session import LOG_EVERY, Session
 
-guest_id = argument("vmid", "the guest's number", number(1, (1 << 32) - 1), metavar="ID")
-other_node = argument("node", "the other node's name", MEMBER)
+guest_id = argument("vmid", "the guest's ID (VMID)", number(1, (1 << 32) - 1), metavar="ID")
+other_node = argument("node", "the target node", MEMBER)
 
 
 class _Printer:

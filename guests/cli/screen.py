@@ -1,4 +1,4 @@
-"""`guest screen`: prints the address of a guest's screen in the web interface."""
+"""`guest vnc`: prints the address of a VM's console in the web interface."""
 
 from __future__ import annotations
 
@@ -15,11 +15,12 @@ from guests.cluster.overview import consoles_of
 @guest_id
 @with_session
 async def screen(ui: Terminal, session: Session, vmid: int) -> None:
-    """Print the address of a guest's screen, for a browser.
+    """Print the web address of a VM's console.
 
-    The page is for administrators, and follows the guest when it moves.
+    Open the address in a browser to see the graphical console (VNC). Only
+    administrators can open it. It stays connected when the VM migrates.
     """
     if "screen" not in consoles_of(await session.read_guest(vmid)):
-        raise Conflict(f"guest {vmid} has no screen", f"run `clusterctl guest console {vmid}`")
+        raise Conflict(f"VM {vmid} has no display", f"for its serial console, run `clusterctl guest console {vmid}`")
     url = f"{web_origin(ui, await session.cluster.status())}/guests/{vmid}/screen"
     ui.print_answer({"id": vmid, "url": url}, lambda: url)

@@ -32,7 +32,7 @@ def read_pairs(pairs: tuple[tuple[str, str], ...]) -> dict[str, str]:
     """Return the settings of a command line, with the keys from the file `sshkeys`, and a password for `-`."""
     given = dict(pairs)
     if given.get("cipassword") == "-":
-        given["cipassword"] = prompt_secret("The guest's password", "") if is_interactive() else read_secret("-")
+        given["cipassword"] = prompt_secret("Password for the VM's user", "") if is_interactive() else read_secret("-")
     if "sshkeys" in given:
         try:
             with Path(given["sshkeys"]).open(errors="replace") as file:
@@ -57,11 +57,12 @@ key_values = argument("pairs", "a key of qm.conf", Value(_parse_pair), metavar="
 async def set_keys(
     ui: Terminal, session: Session, vmid: int, pairs: tuple[tuple[str, str], ...], delete: tuple[str, ...], yes: bool
 ) -> None:
-    """Check and change a guest's settings.
+    """Change a guest's settings.
 
-    A running guest gets them at its next start. scsi1=local:32 adds a disk, and
-    scsi0=local:0,import-from=FILE one with an image. A removed disk stays as
-    unusedN. sshkeys names a file, and cipassword=- asks for the password.
+    A running guest gets the new settings at its next start. scsi1=local:32 adds
+    an empty disk, and scsi0=local:0,import-from=FILE imports a disk image. A disk
+    that you remove is kept as unusedN. sshkeys takes the name of a file, and
+    cipassword=- prompts for the password.
     """
     if not pairs and not delete:
         raise UsageError("name at least one setting", f"such as: clusterctl guest set {vmid} memory=4096")
@@ -82,7 +83,7 @@ async def set_keys(
 )
 @with_session
 async def import_disk(ui: Terminal, session: Session, vmid: int, image: str, storage: str, key: str) -> None:
-    """Copy a disk image into a new volume of a guest."""
+    """Import a disk image as a new volume of a VM."""
     print_result(ui, await settings.change(session, vmid, {key: f"{storage}:0,import-from={image}"}, reads_files=True))
 
 
@@ -94,16 +95,16 @@ async def import_disk(ui: Terminal, session: Session, vmid: int, image: str, sto
 )
 @with_session
 async def resize(ui: Terminal, session: Session, vmid: int, disk: str, size: tuple[int, bool]) -> None:
-    """Enlarge a disk, also while its guest runs."""
+    """Enlarge a disk, even while its guest runs."""
     print_result(ui, await settings.resize(session, vmid, disk, size[0], relative=size[1]))
 
 
 @command
 @guest_id
-@argument("drive", "such as ide2; default: all CDs", required=False)
+@argument("drive", "such as ide2; default: all CD/DVD drives", required=False)
 @with_session
 async def eject(ui: Terminal, session: Session, vmid: int, drive: str | None) -> None:
-    """Take out a CD, also while its guest runs."""
+    """Eject an ISO image, even while the VM runs."""
     print_result(ui, await settings.eject(session, vmid, drive))
 
 

@@ -46,7 +46,7 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     guest = await session.read_guest(vmid)
     row = next((one for one in (await read_overview(session.cluster)).guests if one["id"] == guest.vmid), None)
     if row is None:
-        raise NotFound(f"guest {guest.vmid} has just been removed")
+        raise NotFound(f"VM {guest.vmid} has just been removed")
     rules, plan = await list_rules(session.cluster, [vmid]), None
     with suppress(ValueError):
         plan = parse_plan((await tree.read_file(session.cluster, backup_plan_path(vmid))).text)
@@ -54,19 +54,19 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     def human() -> RenderableType:
         from clusterd.cli.render import facts
 
-        patience = row["patience_s"]
+        patience = row["grace_period_s"]
         return facts(
-            ("Guest", printable(f"{row['id']} ({row['name']})")),
+            ("VM", printable(f"{row['id']} ({row['name']})")),
             ("Node", row["node"]),
             ("State", _state(row)),
             *([("On this node for", format_age(time.time() - row["since"]))] if row["since"] else []),
             *((label, printable(text)) for label, text in describe_hardware(guest, row)),
             ("Start at boot", "yes" if row["onboot"] else "no"),
-            ("Protected", f"yes, with a patience of {patience} s" if patience else "no"),
-            *(("Copy", printable(_describe_copy(copy))) for copy in row["copies"]),
-            *(("Placement", printable(describe_rule(rule))) for rule in rules),
+            ("HA", f"yes, with a grace period of {patience} s" if patience else "no"),
+            *(("Replica", printable(_describe_copy(copy))) for copy in row["replicas"]),
+            *(("Affinity", printable(describe_rule(rule))) for rule in rules),
             *([("Backups", describe_plan(plan))] if plan else []),
-            ("File", guest.path),
+            ("Configuration", guest.path),
         )
 
     more = {"not_applied": find_ignored(guest)[0], "backups": plan and plan._asdict()}
@@ -83,7 +83,7 @@ async def log(ui: Terminal, session: Session, vmid: int, lines: int) -> None:
     """Show a guest's events and QEMU's messages."""
     guest = await session.read_guest(vmid)
     found = await session.ask_owner(guest, "log", lines=lines)
-    text = "\n".join(map(printable, found["lines"])) or f"Guest {guest.vmid} has no log on {guest.node}."
+    text = "\n".join(map(printable, found["lines"])) or f"VM {guest.vmid} has no log on {guest.node}."
     ui.print_answer({"id": guest.vmid, "node": guest.node, "lines": found["lines"]}, lambda: text)
 
 
@@ -93,8 +93,8 @@ def _table(rows: list[GuestRow]) -> RenderableType:
     left = [(name, "left") for name in ("Name", "Node", "State")]
     table = new_table(("ID", "right"), *left, ("Memory", "right"), ("Options", "left"))
     for row in rows:
-        options = [*(["onboot"] if row["onboot"] else []), *(["protected"] if row["patience_s"] else [])]
-        options += [f"copy on {copy['node']}" for copy in row["copies"]]
+        options = [*(["onboot"] if row["onboot"] else []), *(["HA"] if row["grace_period_s"] else [])]
+        options += [f"replica on {copy['node']}" for copy in row["replicas"]]
         options += ["changes pending"] if row["pending"] else []
         memory = format_size(row["memory_mib"] << 20) if row["memory_mib"] else "-"
         table.add_row(

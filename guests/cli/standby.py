@@ -1,11 +1,11 @@
-"""`guest protect`, `unprotect` and `replicate`."""
+"""`ha add`, `ha remove` and `guest replicate`."""
 
 from __future__ import annotations
 
 import click
 
 from clusterd.cli import options
-from clusterd.cli.declare import command
+from clusterd.cli.declare import command, old_spelling
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, number
 from guests.admin import standby
@@ -19,19 +19,26 @@ from guests.config.protection import DEFAULT_PATIENCE, MAX_PATIENCE
 @command
 @guest_id
 @click.option(
-    "--patience",
+    "--grace-period",
+    "patience",
     metavar="S",
     type=number(1, MAX_PATIENCE),
     default=DEFAULT_PATIENCE,
-    help=f"survive S seconds without quorum; default: {DEFAULT_PATIENCE}",
+    help=f"seconds that it may run without quorum; default: {DEFAULT_PATIENCE}",
 )
+@old_spelling("--patience", "patience", metavar="S", type=number(1, MAX_PATIENCE))
 @options.dry_run
 @with_session
 async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_run: bool) -> None:
-    """Restart a guest elsewhere if its node fails.
+    """Restart a guest automatically if its node fails.
 
-    Checks the votes, the watchdogs and the disks first. Without quorum, the guest
-    runs on, and is killed after its patience. Another node starts it 25 s later.
+    If the guest's node has no quorum for the grace period, that node powers the
+    guest off (self-fencing). Another node starts the guest 25 s later. The
+    command first checks the votes, the watchdogs and the guest's disks.
+
+    Automatic failover needs shared storage. A guest that has only a replica of
+    its local disks is not restarted automatically, because its latest changes
+    would be lost. Use `clusterctl guest recover` for such a guest.
     """
     guest = await session.read_guest(vmid)
     result = await standby.protect(session, guest, patience, dry_run=dry_run)
@@ -42,7 +49,11 @@ async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_
 @guest_id
 @with_session
 async def unprotect(ui: Terminal, session: Session, vmid: int) -> None:
-    """Do not restart a guest automatically."""
+    """Turn HA off for a guest.
+
+    The guest keeps running. It is no longer powered off when its node loses
+    quorum, and no longer restarted automatically.
+    """
     print_result(ui, await standby.unprotect(session, vmid))
 
 
@@ -52,12 +63,12 @@ async def unprotect(ui: Terminal, session: Session, vmid: int) -> None:
 @click.option(
     "--every", metavar="T", type=Value(schedule_for), help="the interval, such as 30s, 15m, 2h or 1d; default: 15m"
 )
-@click.option("--remove", is_flag=True, help="remove the job and the copy")
+@click.option("--remove", is_flag=True, help="remove the replication job and the replica")
 @with_session
 async def replicate(ui: Terminal, session: Session, vmid: int, node: str, every: str | None, remove: bool) -> None:
-    """Keep a copy of a guest's disks on another node.
+    """Replicate a guest's disks to another node.
 
-    Copies at once, and then by the schedule; after the first time, only the
-    changed blocks.
+    The first run starts now, and copies the whole disks. Later runs follow the
+    schedule, and copy only the blocks that have changed.
     """
     print_result(ui, await standby.replicate(session, vmid, node, every, remove=remove))

@@ -14,7 +14,7 @@ from guests.admin.renaming import rename_storage
 from guests.admin.session import Session
 from guests.cli.runner import print_result, with_session
 
-_place = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE)
+_place = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE, metavar="LOCATION")
 
 
 @command
@@ -22,12 +22,12 @@ def list_storages(ui: Terminal) -> None:
     """Show the storages, and which of them this host allows."""
     with ui.client() as client:
         rows = storage.list_storages(client, is_host=ui.socket() == DEFAULT_SOCKET)
-    cells = [("Storage", "Allowed", "Place")]
+    cells = [("Storage", "Allowed", "Location")]
     cells += [(row["name"] or "-", "yes" if row["allowed"] else "no", row["place"]) for row in rows]
     width = max(len(name) for name, _, _ in cells)
     lines = [printable(f"{name:{width}}  {state:7}  {place}") for name, state, place in cells]
     if not all(row["allowed"] for row in rows):
-        lines += ["", "To allow a place on this host, run: clusterctl storage allow PLACE"]
+        lines += ["", "To allow a location on this host, run: clusterctl storage allow LOCATION"]
     ui.print_answer({"storages": rows}, lambda: "\n".join(lines))
 
 
@@ -48,7 +48,7 @@ def allow(ui: Terminal, place: str, dry_run: bool) -> None:
 @_place
 @options.dry_run
 def withdraw(ui: Terminal, place: str, dry_run: bool) -> None:
-    """Stop allowing guest volumes in a storage location.
+    """Stop allowing guest volumes in a location.
 
     No volume is removed. Running guests keep their disks until they stop.
     """
@@ -61,10 +61,10 @@ def withdraw(ui: Terminal, place: str, dry_run: bool) -> None:
 @argument("new", "its new name")
 @with_session
 async def rename(ui: Terminal, session: Session, old: str, new: str) -> None:
-    """Give a storage another name.
+    """Rename a storage.
 
-    This changes storage.cfg and the files of all guests, and moves no volume.
-    Running guests continue, but need a restart before they can be moved.
+    This changes storage.cfg and the configuration of all guests. No volume is
+    moved. Running guests keep running, but need a restart before they can migrate.
     """
     print_result(ui, await rename_storage(session, old, new))
 

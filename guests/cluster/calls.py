@@ -111,7 +111,7 @@ class Call:
         """
         while (message := await self.receive()).kind != kind:
             if message.kind in ("done", "cancel"):
-                raise Failed(f"{self.name} has ended the operation")
+                raise Failed(f"{self.name} has cancelled the operation")
         return message.fields
 
     def on_message(self, message: Message) -> None:
@@ -186,7 +186,7 @@ class Exchange:
         watching = asyncio.create_task(self._watch(call))
         try:
             if not await _request(call, operation=operation, arguments=arguments, user=user):
-                raise ContactLost(f"{call.name} does not respond", f"on {name}, run `{START_HINT}`")
+                raise ContactLost(f"{call.name} is not responding", f"on {name}, run `{START_HINT}`")
             yield call
         finally:
             watching.cancel()

@@ -16,6 +16,8 @@ from pydantic import BaseModel, Field
 from clusterd.control.codes import DEFAULT_SOCKET
 
 Kind = Literal["screen", "console"]
+NAMES = {"screen": "console", "console": "serial console"}
+"""The name of each Kind for people."""
 
 
 class Request(BaseModel):

@@ -19,4 +19,4 @@ def require_majority(status: Status, what: str, hint: str = "") -> None:
     votes = configured_votes(status)
     if not has_majority(status["quorum"], votes):
         present = status["quorum"]["votes"]["total"]
-        raise NoQuorum(f"{what} needs quorum with more than half of all {votes} votes; {present} are present", hint)
+        raise NoQuorum(f"{what} needs quorum with more than half of all votes, but has only {present} of {votes}", hint)

@@ -41,8 +41,8 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
         numbers = read_number_range(files[DATACENTER].text)
         vmid = next((one for one in numbers if one not in used and one not in reserved), None)
         if vmid is None:
-            text = f"all guest numbers from {numbers.start} to {numbers.stop - 1} are used or reserved"
-            raise LimitExceeded(text, f"change next-id in {DATACENTER}, or choose a number yourself")
+            text = f"all guest IDs from {numbers.start} to {numbers.stop - 1} are used or reserved"
+            raise LimitExceeded(text, f"change next-id in {DATACENTER}, or choose an ID yourself")
         if not reserve:
             return vmid
         reserved[vmid] = int(now) + RESERVATION

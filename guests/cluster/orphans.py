@@ -44,7 +44,7 @@ def advise_repair(vmid: int, text: str, files: Mapping[str, str], reports: Mappi
     """Return what to repair on a node that has a guest's disks but cannot run it, or "" if there is no such node."""
     repaired = {name: report._replace(unable={}) for name, report in reports.items() if vmid in report.unable}
     for name in find_takers(vmid, text, files, repaired):
-        return f"repair {name} for guest {vmid}: {reports[name].unable[vmid]}"
+        return f"fix {name} so that it can run VM {vmid}: {reports[name].unable[vmid]}"
     return ""
 
 

@@ -42,11 +42,11 @@ class GuestRow(TypedDict):
     peer:       the other node of a migration.
     detail:     the progress of an operation, or the reason for the state.
     since:      Unix time at which the guest started on its node.
-    patience_s: seconds without a majority after which the guest is killed (guests/config/protection.py);
-                None if the guest is not protected.
     pending:    the keys of its file that take effect at its next start.
     addresses:  some of its IP addresses, if its agent reports them.
-    unable:     node -> why that node could not take it over. Only known if it is protected, replicated or restricted.
+
+    grace_period_s: the seconds without a majority after which the guest is fenced; None unless it is an HA guest.
+    cannot_run_on:  node -> the reason. Only known if the guest has HA, a replica or an affinity rule.
     """
 
     id: int
@@ -58,12 +58,12 @@ class GuestRow(TypedDict):
     since: int | None
     memory_mib: int | None
     onboot: bool
-    patience_s: int | None
-    copies: list[CopyRow]
+    grace_period_s: int | None
+    replicas: list[CopyRow]
     template: bool
     pending: list[str]
     addresses: list[str]
-    unable: dict[str, str]
+    cannot_run_on: dict[str, str]
 
 
 class Overview(NamedTuple):
@@ -108,12 +108,14 @@ async def read_overview(cluster: AsyncClient) -> Overview:
                 "since": state.since or None,
                 "memory_mib": memory_of(keys),
                 "onboot": is_set(keys, "onboot"),
-                "patience_s": protections[guest.vmid].patience if guest.vmid in protections else None,
-                "copies": copies.get(guest.vmid, []),
+                "grace_period_s": protections[guest.vmid].patience if guest.vmid in protections else None,
+                "replicas": copies.get(guest.vmid, []),
                 "template": is_set(keys, "template"),
                 "pending": state.pending.split(),
                 "addresses": state.addresses.split(),
-                "unable": {name: one.unable[guest.vmid] for name, one in reported.items() if guest.vmid in one.unable},
+                "cannot_run_on": {
+                    name: one.unable[guest.vmid] for name, one in reported.items() if guest.vmid in one.unable
+                },
             }
         )
     return Overview(rows, nodes, reported)
@@ -134,11 +136,11 @@ def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) 
 
 
 def describe_state(row: GuestRow) -> str:
-    """Return a guest's state in words, such as `moving to hp2`."""
+    """Return a guest's state in words, such as `migrating to hp2`."""
     if row["template"] and row["state"] == "stopped":
         return "template"
     word = {"moving": "to", "arriving": "from"}.get(row["state"] or "")
-    return f"{row['state']} {word} {row['peer']}" if word else row["state"] or "unknown"
+    return f"migrating {word} {row['peer']}" if word else row["state"] or "unknown"
 
 
 async def require_own_management(cluster: AsyncClient) -> None:
@@ -181,15 +183,15 @@ def describe_hardware(guest: tree.Guest, row: GuestRow) -> list[tuple[str, str]]
         "Pending changes": ", ".join(row["pending"]),
         "Not applied": ", ".join(ignored),
         "Cannot start": error,
-        **{f"Cannot run on {name}": reason for name, reason in row["unable"].items()},
+        **{f"Cannot run on {name}": reason for name, reason in row["cannot_run_on"].items()},
     }
     memory = memory_of(keys)
     processors = keys.get("cores", "1") + (f" x {keys['sockets']}" if keys.get("sockets", "1") != "1" else "")
     return [
         ("Memory", f"{memory} MiB" if memory else "invalid"),
-        ("Processors", processors + ("" if is_set({"kvm": "1", **keys}, "kvm") else ", emulated")),
+        ("vCPUs", processors + ("" if is_set({"kvm": "1", **keys}, "kvm") else ", emulated")),
         *(
-            (f"Disk {key}", value)
+            (f"{'CD/DVD' if 'media=cdrom' in value else 'Disk'} {key}", value)
             for key, value in keys.items()
             if VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
         ),

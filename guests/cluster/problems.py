@@ -45,8 +45,8 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
     found: list[Problem] = []
     if (window := parse_window(files.get(MAINTENANCE_WINDOW, ""))).seconds:
         end = format_moment(window.since + window.seconds)
-        text = f"maintenance until {end}: protected guests are neither fenced nor restarted"
-        fix = after_quorum("clusterctl maintenance off", status)
+        text = f"HA is paused until {end}: HA guests are neither fenced nor restarted"
+        fix = after_quorum("clusterctl ha resume", status)
         found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=window.since), None))
     for vmid, patience in sorted(parse_unprotected(files.get(UNPROTECTED_GUESTS, "")).items()):
         if vmid in owners:
@@ -58,11 +58,11 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
         if is_asleep(node):  # its guests were stopped on purpose
             continue
         if own and not node["online"]:
-            text, since = f"{name} is offline and has {label_list('guest', own)}", _offline_since(status, node["id"])
+            text, since = f"{name} is offline, and owns {label_list('VM', own)}", _offline_since(status, node["id"])
             fix = _advise(status, name, own, files, reports)
             troubles = [Trouble("warning", text, fix, code="guests_offline", since=since)]
         elif own and name not in reports:
-            text = f"clusterd-guests is not running on {name}, which has {label_list('guest', own)}"
+            text = f"clusterd-guests is not running on {name}, which owns {label_list('VM', own)}"
             since = _last_report(status, values, name)
             troubles = [Trouble("warning", text, f"On {name}: {START_HINT}", code="guests_service_down", since=since)]
         for one in troubles:
@@ -73,13 +73,13 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
 
 def _suspended_problem(status: Status, vmid: int, patience: int, report: Report | None) -> Problem:
     """Return the problem of a guest that version 0.4.0 has left unprotected. report: that of the guest's node."""
-    text = f"guest {vmid} is not protected: `node sleep` of version 0.4.0 has suspended its protection"
-    protect = f"Run `clusterctl guest protect {vmid} --patience {patience}`"
+    text = f"VM {vmid} is no longer an HA guest: `node sleep` of version 0.4.0 turned its HA off"
+    protect = f"Run `clusterctl ha add {vmid} --grace-period {patience}`"
     if report is None or vmid not in report.guests:  # `protect` leaves a stopped guest off
         protect += f", and `clusterctl guest start {vmid}` if it should run"
     if waking := suggest_waking(status["nodes"]):  # for their votes, or for a replica of its disks
         protect = f"{waking[0].upper()}{waking[1:]}. {protect}"
-    fix = f"{protect}. To leave it unprotected instead, run only `clusterctl guest unprotect {vmid}`"
+    fix = f"{protect}. To leave HA off instead, run only `clusterctl ha remove {vmid}`"
     return _to_problem(Trouble("warning", text, after_quorum(fix, status), code="guest_unprotected", guest=vmid), None)
 
 
@@ -101,10 +101,10 @@ def _advise(status: Status, node: str, guests: list[int], files: dict[str, str],
     if repair := next(filter(None, repairs.values()), ""):
         sentences.append(f"Bring {node} back, or {repair}")
     if stuck := [vmid for vmid, repair in repairs.items() if not repair]:
-        sentences.append(f"Bring {node} back: no other node has the disks of {label_list('guest', stuck)}")
+        sentences.append(f"Bring {node} back: no other node has the disks of {label_list('VM', stuck)}")
     if free := next((vmid for vmid, nodes in takers.items() if nodes), None):
-        command = f"clusterctl guest take {free} --from {node} --to {takers[free][0]}"
-        sentences.append(after_quorum(f"If {node} is off for good: {command}", status))
+        command = f"clusterctl guest recover {free} --from {node} --to {takers[free][0]}"
+        sentences.append(after_quorum(f"If {node} is powered off and will not return soon: {command}", status))
     return ". ".join(sentences)
 
 

@@ -90,7 +90,9 @@ class Report(NamedTuple):
         unable: dict[str, list[int]] = {}
         for vmid, reason in self.unable.items():
             has_room = reason[:_MAX_TEXT] in unable or len(unable) < _MAX_REASONS
-            unable.setdefault(reason[:_MAX_TEXT] if has_room else "it lacks something", []).append(vmid)
+            unable.setdefault(reason[:_MAX_TEXT] if has_room else "it lacks something that the VM needs", []).append(
+                vmid
+            )
         for length in (len(GuestState._fields), 4):  # with hundreds of guests, the last fields may not fit
             guests = {vmid: one[: length if any(one[2:length]) else 2] for vmid, one in self.guests.items()}
             fields = {**self._asdict(), "guests": guests, "troubles": troubles, "unable": unable}

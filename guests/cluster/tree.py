@@ -158,7 +158,7 @@ async def require_guest(cluster: AsyncClient, vmid: int, *, linearizable: bool =
     guest = await find_guest(cluster, vmid, linearizable=linearizable)
     if guest is None:
         if str(vmid) in json.loads((await cluster.special(".vmlist"))["text"]).get("ids", {}):
-            raise NotFound(f"guest {vmid} is a container, and only virtual machines are supported")
+            raise NotFound(f"guest {vmid} is a container, and only VMs are supported")
         raise NotFound(f"there is no guest {vmid}", "run `clusterctl guest list`")
     return guest
 
@@ -207,7 +207,9 @@ async def read_holders(cluster: AsyncClient, vmid: int) -> set[str]:
 async def require_allowed(cluster: AsyncClient, vmid: int, node: Node) -> None:
     """Raise Conflict if a guest is restricted to other nodes."""
     if not parse_rule((await read_file(cluster, rule_path(vmid))).text).allows(node):
-        raise Conflict(f"a rule forbids guest {vmid} on {node['name']}", f"see `clusterctl guest rule {vmid}`")
+        raise Conflict(
+            f"an affinity rule does not allow VM {vmid} on {node['name']}", f"see `clusterctl guest rule {vmid}`"
+        )
 
 
 async def read_held(cluster: AsyncClient) -> set[int]:
@@ -222,7 +224,7 @@ async def read_held(cluster: AsyncClient) -> set[int]:
 async def require_released(cluster: AsyncClient, vmid: int) -> None:
     """Raise Conflict if a guest was restored from a backup and has not yet been released to run."""
     if (await read_file(cluster, hold_path(vmid))).revision:
-        text = f"guest {vmid} was restored from a backup, and the original cluster may still use its disks"
+        text = f"VM {vmid} was restored from a backup, and the original cluster may still use its disks"
         raise Conflict(text, "if that cluster is off, run `clusterctl guest release` first")
 
 
@@ -259,10 +261,10 @@ async def require_target(cluster: AsyncClient, name: str) -> None:
     """Raise Conflict if a node receives no guests. This check gives the reason; `plan_move` enforces the rule."""
     if (await read_file(cluster, maintenance_path(name))).revision:
         hint = f"choose another node, or run `clusterctl node maintenance {name} off`"
-        raise Conflict(f"{name} is in maintenance, and receives no guests", hint)
+        raise Conflict(f"{name} is in maintenance, so it accepts no guests", hint)
     if name in await read_closed(cluster):
         hint = f"choose another node, or run `clusterctl node wake {name}`"
-        raise Conflict(f"{name} is asleep, and receives no guests", hint)
+        raise Conflict(f"{name} is asleep, so it accepts no guests", hint)
 
 
 def touch(guest: Guest) -> Change:

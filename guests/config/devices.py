@@ -94,7 +94,7 @@ def parse_disk(key: str, text: str) -> Disk:
     seed = bool(_SEED.fullmatch(volume))
     cdrom = require_match("cdrom|disk", given.pop("media", "disk")) == "cdrom" or seed
     if cdrom and bus not in ("ide", "sata", "scsi"):
-        raise ValueError("a CD drive needs the bus ide, sata or scsi")
+        raise ValueError("a CD/DVD drive needs the bus ide, sata or scsi")
     if not re.fullmatch(r"[A-Za-z][\w.-]*:\S+", volume) and not (cdrom and volume == "none") and not seed:
         raise ValueError(f"{volume[:80]!r} is not a volume of a storage, such as local:100/vm-100-disk-0.qcow2")
     direct, write_cache = _CACHES[require_match("|".join(_CACHES), given.pop("cache", "none"))]

@@ -241,7 +241,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
     if problems := [*reader.problems, *_find_shared_volumes(disks), *map(_describe_unknown, unknown)]:
         listed = "; ".join(problems[:10])
         if doing:
-            raise ConfigRefused(f"cannot {doing} guest {vmid}: {listed}", "see `clusterctl guest set --help`")
+            raise ConfigRefused(f"cannot {doing} VM {vmid}: {listed}", "see `clusterctl guest set --help`")
         raise ConfigRefused(f"{vmid}.conf: {listed}", f"change or remove these keys with `clusterctl guest set {vmid}`")
     return machine
 

@@ -9,7 +9,7 @@ from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
 MAX_WINDOW = 86400
-OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: their fencing and their restarts go on"
+OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: they still fence and restart"
 
 
 class Window(NamedTuple):

@@ -65,7 +65,7 @@ class Rules(dict[int, Rule]):
         """
         for other in self.partners(vmid, "together"):
             if owners.get(other, node) != node:
-                yield other, f"guest {vmid} should be together with guest {other}, which is on {owners[other]}"
+                yield other, f"VM {vmid} should run on the same node as VM {other}, which is on {owners[other]}"
         for other in self.partners(vmid, "apart"):
             if owners.get(other) == node:
-                yield other, f"guest {vmid} should be apart from guest {other}, which is on {node}"
+                yield other, f"VM {vmid} should not share a node with VM {other}, which is on {node}"

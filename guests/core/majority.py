@@ -39,9 +39,9 @@ def majority_ring(status: Status) -> str | None:
 def find_quorum_obstacles(status: Status) -> list[str]:
     """Return the reasons why this cluster's quorum does not allow automatic restarts."""
     votes, flags = configured_votes(status), status["quorum"]["flags"]
-    found = [f"quorum.{key} lets a minority continue" for flag, key in _UNSAFE_OPTIONS.items() if flag in flags]
+    found = [f"quorum.{key} lets a minority have quorum" for flag, key in _UNSAFE_OPTIONS.items() if flag in flags]
     if votes < LEAST_VOTES:
-        found.append(f"the cluster has {votes} of the {LEAST_VOTES} votes that it needs: add a node or an arbiter")
+        found.append(f"the cluster has {votes} of the {LEAST_VOTES} votes that HA needs: add a node or an arbiter")
     elif not has_majority(status["quorum"], votes):
         found.append(f"only {status['quorum']['votes']['total']} of {votes} votes are present")
     return found

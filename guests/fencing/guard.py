@@ -63,7 +63,9 @@ class Guard:
             if self._isolation.must_kill(patience, relaxed_until):
                 process.send(signal.SIGKILL)
                 self._killed.add(process)
-                self._log.warning(f"guest {name}: killed: no majority for {patience} s, so another node may start it")
+                self._log.warning(
+                    f"VM {name}: fenced (killed): no majority for {patience} s; another node may start it"
+                )
             elif process.is_paused():  # the guard of version 0.3.0, which this one has replaced, paused guests
                 process.send(signal.SIGCONT)
         self._killed = {process for process in self._killed if process.exists()}
@@ -103,10 +105,10 @@ def run_guard(socket: str, paths: HostPaths, log: BoundLogger, replaces: int = 0
         deadline = Deadline(_REPLACE_TIMEOUT)
         while not guard.ask():  # only the old guard knows for how long the majority has been missing
             if not deadline.sleep(_INTERVAL):
-                sys.exit("the guard was not replaced: this node is not part of a majority")
+                sys.exit("the fencer was not replaced: this node is not part of a majority")
         notifier.become_main()
         old.send(signal.SIGKILL)
-    notifier.ready("guarding the protected guests")
+    notifier.ready("ready to fence HA guests")
     while True:
         if guard.enforce():
             notifier.alive()  # otherwise, systemd soon starts the fence unit

@@ -15,10 +15,10 @@ _DEVICES = Path("/sys/class/watchdog")
 def find_obstacle() -> str:
     """Return the reason why a watchdog would fail to reset this host in time, or "" if all is well. Blocks briefly."""
     if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
-        return "it does not use control groups of version 2, through which guests are killed"
+        return "it does not use cgroup v2, which fencing needs"
     devices = sorted(_DEVICES.glob("watchdog*"))
     if not devices:
-        return "it has no watchdog device: load the driver of its mainboard, or the module softdog"
+        return "it has no watchdog device: load the driver for its hardware watchdog, or the module softdog"
     asked = systemctl("show", "--value", "--property=RuntimeWatchdogUSec")
     if asked.stdout.strip() in ("", "0", "infinity"):
         return f"systemd does not use its watchdog: {HINT}"
@@ -27,7 +27,7 @@ def find_obstacle() -> str:
             is_active = (device / "state").read_text().strip() == "active"
             if is_active and int((device / "timeout").read_text()) <= MAX_WATCHDOG:
                 return ""
-    return f"its watchdog is not running, or waits longer than {MAX_WATCHDOG} s: {HINT}"
+    return f"its watchdog is not running, or its timeout is above {MAX_WATCHDOG} s: {HINT}"
 
 
 def is_virtual() -> bool:

@@ -43,10 +43,10 @@ def ask_agent(folder: Path, command: str, timeout: float, *, is_answered: bool =
             return connection.recv(1)  # QEMU disconnects once the guest has the command
         try:
             if "error" in (answer := json.loads(_receive_until(connection, b"\n", deadline))):
-                raise RefusalError(f"the guest's agent has refused {command}")
+                raise RefusalError(f"the guest agent has refused {command}")
             return answer["return"]
         except (ValueError, LookupError, TypeError, RecursionError):
-            raise OSError(f"the answer of the guest's agent to {command} is invalid") from None
+            raise OSError(f"the answer of the guest agent to {command} is invalid") from None
 
 
 def request_shutdown(folder: Path) -> None:
@@ -71,5 +71,5 @@ def _receive_until(connection: socket.socket, end: bytes, deadline: float) -> by
         connection.settimeout(max(1e-3, deadline - time.monotonic()))
         more = connection.recv(_MAX_ANSWER)
         if not more or len(received := received + more) > _MAX_ANSWER or time.monotonic() > deadline:
-            raise OSError("the guest's agent does not answer")
+            raise OSError("the guest agent is not responding")
     return received

@@ -62,7 +62,7 @@ def is_dangerous(place: str) -> bool:
 def advise(place: str) -> str:
     """Return a hint for a storage location that is not in the allow list."""
     if is_dangerous(place):
-        return "that is a directory of the system: choose another one in storage.cfg"
+        return "that is a system directory: choose another one in storage.cfg"
     return f"clusterctl storage allow {shlex.quote(place)}"
 
 

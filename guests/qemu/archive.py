@@ -102,7 +102,7 @@ class Archive:
             sync_path(folder)
         with self._volumes.pin_folder(self._storage, _FOLDER) as folder:
             if os.path.lexists(folder / backup.name):
-                raise Conflict(f"the backup {backup} exists already", "run the command again")
+                raise Conflict(f"the backup {backup} already exists", "run the command again")
             (folder / f"{backup.name}{_PARTIAL}").rename(folder / backup.name)
             sync_path(folder)
         return sum(files.values())

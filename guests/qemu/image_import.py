@@ -94,7 +94,7 @@ def _examine(paths: HostPaths, source: Source, opened: ExitStack) -> Source:
     except QemuRefused as error:
         raise Failed(f"cannot import {path}: {error.message}") from None
     if image_format == "qcow2" and is_truncated(pinned):
-        raise UsageError(f"{path} is incomplete: a part of its data is missing", "download or copy it again")
+        raise UsageError(f"{path} is incomplete: some of its data is missing", "download or copy it again")
     return Source(path, pinned, image_format, size, source.helper)
 
 

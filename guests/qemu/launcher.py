@@ -57,7 +57,8 @@ def check_hardware(machine: Machine) -> None:
     """Raise ConfigRefused if this host or its QEMU does not support a guest's hardware. Blocks for a moment."""
     find_program(QEMU)
     if machine.kvm and not _KVM.exists():
-        hint = f"enable virtualization in its firmware, or emulate it with `clusterctl guest set {machine.vmid} kvm=0`"
+        command = f"clusterctl guest set {machine.vmid} kvm=0"
+        hint = f"enable virtualization in the host's firmware, or emulate the CPU with `{command}`"
         raise ConfigRefused(f"{machine.vmid}.conf: kvm: this host has no {_KVM}", hint)
     if machine.firmware:
         media.find_code(machine.firmware)
@@ -186,7 +187,7 @@ class Launcher:
         """
         folder = self._paths.run / name
         if self._paths.process(name):
-            raise Failed(f"an earlier QEMU ({name}) has not ended", "check whether its storage hangs")
+            raise Failed(f"an earlier QEMU process ({name}) has not exited", "check whether its storage hangs")
         before = log.stat().st_size if log.exists() and log.parent != folder else 0
         process = await asyncio.to_thread(self._spawn, folder, log, machine, record, prepare)
         instance = Instance(folder, process, self._on_change)
@@ -345,7 +346,7 @@ def last_message(log: Path, offset: int, *, only_errors: bool = False) -> str:
         lines = (text := file.read(65536).decode(errors="replace")).splitlines()
         if "support requested features" in text:  # fixed format
             lacking = ", ".join(re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)[:20])  # fixed format
-            return f"cpu: this host's processors lack {lacking or 'some of its features'}"
+            return f"cpu: this host's CPUs lack {lacking or 'some of its features'}"
         lines = [line for line in lines if ": info: " not in line]
         errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line]
         errors = errors or ([] if only_errors else lines[-1:])

@@ -80,9 +80,9 @@ class Monitor:
         except ExecuteError as error:
             raise QemuRefused(f"QEMU: {clean_text(str(error))}") from None
         except TimeoutError:
-            raise QemuGone(f"QEMU has not answered for {timeout:g} s") from None
+            raise QemuGone(f"QEMU has not responded for {timeout:g} s") from None
         except (QMPError, OSError, EOFError):
-            raise QemuGone("QEMU has ended") from None
+            raise QemuGone("QEMU has exited") from None
         except (ValueError, KeyError, TypeError):
             raise QemuGone(f"QEMU's answer to {command} is invalid") from None
 

@@ -136,7 +136,7 @@ class Volumes:
         """
         storage, name = volume.storage, volume.name
         if self.exists(volume):
-            raise Conflict(f"the volume {volume} exists already", f"check and remove {self.path(volume)}")
+            raise Conflict(f"the volume {volume} already exists", f"check and remove {self.path(volume)}")
         if storage.kind == "dir":
             with self._pin_directory(volume, create=True) as path:
                 backing = ["-u", "-b", f"../{base.name}", "-F", base.format] if base else []
@@ -198,7 +198,7 @@ class Volumes:
         """Rename a volume within its storage. Raises Conflict if the new name is taken."""
         storage = volume.storage
         if self.exists(to):
-            raise Conflict(f"the volume {to} exists already", f"check and remove {self.path(to)}")
+            raise Conflict(f"the volume {to} already exists", f"check and remove {self.path(to)}")
         if storage.kind == "dir":
             with self._pin_directory(volume) as path, self._pin_directory(to, create=True) as target:
                 path.rename(target)

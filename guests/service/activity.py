@@ -124,5 +124,5 @@ class Activity:
     def on_doubt(self) -> None:
         """Report that the guest stays paused until a majority decides which node owns it."""
         if self.state != "undecided":
-            self.state, self.detail = "undecided", "paused until more than half of all votes are present"
+            self.state, self.detail = "undecided", "paused until the cluster has more than half of all votes"
             self.on_change()

@@ -79,7 +79,7 @@ async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor 
     """
     assert caller.call is not None
     guest = offer.guest
-    what = f"it is arriving from {guest.node}"
+    what = f"it is migrating from {guest.node}"
     async with host.occupy(guest.vmid, what, caller, state="arriving", peer=guest.node) as activity:
         await require_cleaned_up(host, guest.vmid)
         await _Reception(host, activity, caller.call, offer, await _check(host, offer, processor)).run(generation)
@@ -104,7 +104,7 @@ async def require_cleaned_up(host: Host, vmid: int) -> None:
     """Raise Conflict if this node still has a QEMU process or an Arrival record for this guest."""
     if host.running(vmid) or host.paths.record(vmid, KIND).exists():
         name = (await tree.require_node(host.cluster))["name"]
-        raise Conflict(f"{name} is still cleaning up after guest {vmid}", "try again in a moment")
+        raise Conflict(f"{name} is still cleaning up after VM {vmid}", "try again in a moment")
 
 
 def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
@@ -134,20 +134,22 @@ async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Chec
             chipset = require_match(r"[\w.-]+", processor.chipset)
             machine = replace(machine, chipset=chipset, level=min(processor.level, LEVEL))
             if machine.kvm and processor.vendor != processor_vendor():
-                text = f"its processors are from {processor_vendor()}, those of {guest.node} from {processor.vendor}"
-                raise ConfigRefused(text, "shut the guest down, and then move it")
+                text = f"its CPU vendor is {processor_vendor()}, but that of {guest.node} is {processor.vendor}"
+                raise ConfigRefused(text, "shut the VM down, then migrate it")
             require_memory(machine)
         await asyncio.to_thread(check_machine, host, machine, storages)
         local = storages.incoming_volumes(guest.vmid, machine.disks)
         if local.keys() != offer.sizes.keys():
-            raise Conflict("storage.cfg has changed meanwhile", "run the command again")
+            raise Conflict("storage.cfg has changed in the meantime", "run the command again")
         for key, volume in local.items():
             identity = await asyncio.to_thread(host.volumes.identify, volume)
             if identity and identity == offer.identities.get(key):
-                hint = f"if so, add `shared 1` to {volume.storage.name} in storage.cfg; otherwise, rename it there"
-                raise ConfigRefused(f"its volume {volume} seems to be the very same as that of {guest.node}", hint)
+                hint = f"if it is, add `shared 1` to {volume.storage.name} in storage.cfg; otherwise, rename the volume"
+                raise ConfigRefused(
+                    f"its volume {volume} seems to be on storage that it shares with {guest.node}", hint
+                )
     except ClientError as error:
-        raise type(error)(f"{me['name']} cannot run guest {guest.vmid}: {error.message}", error.hint) from None
+        raise type(error)(f"{me['name']} cannot run VM {guest.vmid}: {error.message}", error.hint) from None
     if protection:
         await check_fencing(host)
     address = await channels.own_address(host, me, offer.route.network)
@@ -179,12 +181,12 @@ class _Reception:
         if not await commit(host, self._activity, guest, instance):
             await abandon(host, self._vmid, instance, record)
             await tree.require_target(host.cluster, (await tree.require_node(host.cluster))["name"])
-            raise Failed(f"{guest.node} has taken the guest back, or its file was changed meanwhile")
+            raise Failed(f"{guest.node} has kept the VM, or the VM's configuration has changed")
         if instance is not None:
             await instance.resume(announce=True)  # after an error, the record remains, and the supervisor tries again
         await self._source.send("running")
         await asyncio.to_thread(remove_record, host.paths.record(self._vmid, KIND))  # before the source removes disks
-        host.note(self._vmid, f"has arrived from {guest.node}")
+        host.note(self._vmid, f"was migrated here from {guest.node}")
         await self._clean_up(instance)
 
     async def _receive(self, warnings: list[str]) -> None:
@@ -286,7 +288,7 @@ class _Reception:
                 await clean_up(instance)
             await asyncio.to_thread(self._host.copies.remove, self._vmid, self._checked.storages)
         except (ClientError, OSError) as error:
-            self._host.note(self._vmid, f"cleaning up after its arrival failed: {as_client_error(error).message}")
+            self._host.note(self._vmid, f"cleaning up after its migration failed: {as_client_error(error).message}")
 
 
 async def commit(host: Host, activity: Activity, guest: Guest, instance: Instance | None) -> bool:
@@ -337,7 +339,7 @@ async def finish_arrival(host: Host, activity: Activity) -> None:
         is_own = await tree.void(host.cluster, guest, activity.on_doubt, contested=not record.is_takeover)
     if not is_own:
         await abandon(host, vmid, instance, record)
-        host.note(vmid, f"an interrupted arrival from {record.node} was rolled back")
+        host.note(vmid, f"an interrupted migration from {record.node} was rolled back")
         return
     if record.uses_copy:
         await asyncio.to_thread(host.copies.promote, vmid, await host.read_storages())
@@ -348,4 +350,4 @@ async def finish_arrival(host: Host, activity: Activity) -> None:
         if status == "paused":
             await instance.resume(announce=True)
     await asyncio.to_thread(remove_record, path)
-    host.note(vmid, f"has arrived from {record.node}")
+    host.note(vmid, f"was transferred here from {record.node}")

@@ -125,7 +125,7 @@ async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, sto
         others = await tree.read_guests(host.cluster, await tree.read_owners(host.cluster))
         twin = next((one for one in others if editing.list_identities(one.keys) & editing.list_identities(keys)), None)
         if twin is not None:
-            await activity.step(f"it gets new MAC addresses and a new UUID, because guest {twin.vmid} has the old ones")
+            await activity.step(f"the VM gets new MAC addresses and a new UUID: VM {twin.vmid} uses the old ones")
         await draft.commit(format_keys(editing.derive_keys(keys, vmid, volumes, draft.mac_prefix if twin else None)))
         await host.announce(activity, f"was restored from {found}")
     return {"id": vmid}
@@ -202,7 +202,9 @@ async def _follow_plan(host: Host, vmid: int, text: str, may_run: bool) -> Troub
         late = now - found[-1].time - 2 * plan.every if found else late
         async with host.occupy(vmid, "it is being backed up", rank=Rank.BACKGROUND) as activity:
             await _back_up(host, activity, plan.storage, True)
-            await host.storage_work.step(storage, activity, "removing old ones", partial(_prune, archive, vmid, plan))
+            await host.storage_work.step(
+                storage, activity, "removing old backups", partial(_prune, archive, vmid, plan)
+            )
         return None
     except ValueError as error:
         reason, command = f"its schedule is invalid: {error}", f"{command} STORAGE --every 1d"
@@ -210,9 +212,7 @@ async def _follow_plan(host: Host, vmid: int, text: str, may_run: bool) -> Troub
         if isinstance(cause, Busy | Aborted | NoQuorum | NoDaemon) and late < RETRY:
             return False
         reason = as_client_error(cause).message
-    return Trouble(
-        "error", f"guest {vmid} was not backed up: {reason}", command, code="guest_backup_failed", guest=vmid
-    )
+    return Trouble("error", f"VM {vmid} was not backed up: {reason}", command, code="guest_backup_failed", guest=vmid)
 
 
 def _prune(archive: Archive, vmid: int, plan: BackupPlan) -> None:

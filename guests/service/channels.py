@@ -104,7 +104,7 @@ def listen(address: str, source: str, source_ports: Collection[int]) -> socket.s
             listener.close()
             if error.errno != errno.EADDRINUSE:
                 raise Failed(f"cannot listen on {address}: {error.strerror}") from None
-    raise Failed(f"the TCP ports {PORTS[0]} to {PORTS[-1]} of {address} are in use", "move fewer guests at once")
+    raise Failed(f"the TCP ports {PORTS[0]} to {PORTS[-1]} of {address} are in use", "migrate fewer guests at once")
 
 
 @contextmanager

@@ -29,7 +29,7 @@ async def require_no_clones(host: Host, guest: tree.Guest, done: str, *, only_lo
             elif other.node == guest.node and await asyncio.to_thread(_may_be_linked, host, storages, name):
                 clones.add(other.vmid)
     if clones:
-        text = f"guest {guest.vmid} cannot be {done}: it is the base of {label_list('guest', sorted(clones))}"
+        text = f"VM {guest.vmid} cannot be {done}: it has linked clones ({label_list('VM', sorted(clones))})"
         raise Conflict(text, f"to get an independent copy of it, run `clusterctl guest clone {guest.vmid} --full`")
 
 

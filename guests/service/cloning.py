@@ -26,7 +26,7 @@ async def clone(
     new: the clone's number, or None for the next free one.
     """
     if new == vmid:
-        raise Conflict(f"guest {vmid} exists already", "omit the number to get a free one")
+        raise Conflict(f"VM {vmid} already exists", "omit the ID to get a free one")
     async with host.occupy(vmid, "it is being cloned", caller) as activity:
         guest, instance = await host.require_own(vmid), host.running(vmid)
         keys = current_keys(guest, instance)
@@ -34,7 +34,7 @@ async def clone(
         is_replicated = bool(await tree.read_holders(host.cluster, vmid))
         keys = {key: value for key, value in keys.items() if key not in ("template", "protection")}
         parse_machine(vmid, format_keys(keys))
-        async with drafts.creating(host, caller, new, f"it is being cloned from guest {vmid}") as draft:
+        async with drafts.creating(host, caller, new, f"it is being cloned from VM {vmid}") as draft:
             new = draft.guest.vmid
             keys["name"] = name or f"{keys.get('name', 'vm')[:100]}-{new}"
             disks = parse_machine(new, format_keys(keys), doing="create").disks
@@ -54,5 +54,5 @@ async def clone(
                     del copied[key]
             await copy_volumes(host, activity, copied, {key: volumes[key] for key in copied}, instance)
             await draft.commit(format_keys(editing.derive_keys(keys, new, volumes, draft.mac_prefix)))
-            await host.announce(draft.activity, f"was cloned from guest {vmid}")
+            await host.announce(draft.activity, f"was cloned from VM {vmid}")
         return {"id": new, "linked": [key for key in volumes if key not in copied]}

@@ -89,7 +89,7 @@ async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
             guest = await tree.find_guest(host.cluster, vmid)
             if guest is not None and guest.node == (await tree.require_node(host.cluster))["name"]:
                 async with host.occupy(vmid, "it is starting") as activity:
-                    await start_guest(host, activity, "was started after the boot")
+                    await start_guest(host, activity, "was started at boot")
         except _WITHOUT_CLUSTER:
             await asyncio.sleep(_POLL)
             continue
@@ -98,7 +98,7 @@ async def _attempt(host: Host, vmid: int, *, last: bool) -> bool:
                 return True  # the guest stays on the list, for the next service
             error = as_client_error(cause)
             again = isinstance(error, Unavailable | Conflict) and not last
-            text = f"guest {vmid} {'waits to start' if again else 'did not start after the boot'}: {error.message}"
+            text = f"VM {vmid} {'is waiting to start' if again else 'did not start at boot'}: {error.message}"
             host.set_trouble(
                 vmid, "run", Trouble("warning" if again else "error", text, error.hint, code="guest_not_started")
             )

@@ -35,10 +35,10 @@ async def console(host: Host, caller: Caller, vmid: int, backlog: int) -> Answer
     call, instance = caller.call, host.running(vmid)
     assert call is not None
     if instance is None:
-        raise Conflict(f"guest {vmid} is not running", f"run `clusterctl guest start {vmid}`")
+        raise Conflict(f"VM {vmid} is not running", f"run `clusterctl guest start {vmid}`")
     serials = parse_machine(vmid, instance.text).serials
     if not serials:
-        raise Conflict(f"guest {vmid} has no serial port", "add `serial0: socket` to its file, and restart it")
+        raise Conflict(f"VM {vmid} has no serial port", "add `serial0: socket` to its configuration, and restart it")
     port = instance.folder / f"serial{serials[0]}"
     with host.paths.console(vmid).open("rb", buffering=0) as output:
         end = _size(output)

@@ -147,7 +147,7 @@ class Copies:
         with self._volumes.pin(copy) as base_path, self._volumes.pin(delta) as delta_path:
             if not is_device and not (is_private(base_path) and is_private(delta_path)):
                 text = f"another user or host can change {self._volumes.path(copy)} or its changed blocks"
-                raise ConfigRefused(text, "make them root's alone, with chown and chmod")
+                raise ConfigRefused(text, "make them writable only by root, with chown and chmod")
             merge_image(self._launcher, f"{vmid}-merge", delta_path, ImageFile(base_path, volume.format))
         self._volumes.remove(delta)
 

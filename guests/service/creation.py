@@ -81,13 +81,14 @@ async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answe
     async with host.occupy(vmid, "it is being destroyed", caller) as activity:
         guest = await host.require_own(vmid)
         if host.running(vmid):
-            raise Conflict(f"guest {vmid} is running", f"first run `clusterctl guest shutdown {vmid}`")
+            raise Conflict(f"VM {vmid} is running", f"first run `clusterctl guest shutdown {vmid}`")
         if is_set(guest.keys, "protection"):
             raise Conflict(
-                f"{vmid}.conf has the key protection", f"first run `clusterctl guest set {vmid} protection=0`"
+                f"VM {vmid} has the setting `protection`, which forbids destroying it",
+                f"first run `clusterctl guest set {vmid} protection=0`",
             )
         if guest.revision != revision:
-            raise Conflict(f"guest {vmid} has changed meanwhile", "run the command again")
+            raise Conflict(f"VM {vmid} has changed in the meantime", "run the command again")
         volumes = _own_volumes(guest, await host.read_storages())
         await require_no_clones(host, guest, "destroyed")
         marks = [place(vmid) for place in tree.MARKS]

@@ -61,7 +61,7 @@ async def send_changes(
     for key, size in (await read_sizes(instance, local)).items():
         if not await asyncio.to_thread(has_room, host, local[key], needed):
             place = host.volumes.path(host.volumes.scratch(local[key], "delta")).parent
-            raise LimitExceeded(f"{place} has no room for {format_size(needed)} of changed blocks")
+            raise LimitExceeded(f"{place} has no space for {format_size(needed)} of changed blocks")
         await _add_delta(host, instance, key, host.volumes.scratch(local[key], "changes"), size)
     backups = [
         {"type": "blockdev-backup", "data": _backup(key, _delta(key), bitmap * (key in tracked))} for key in local
@@ -98,7 +98,9 @@ async def mirror_changes(host: Host, sender: Sender, local: Mapping[str, Volume]
             if await is_below(_FEW):
                 break
     if not (bitmap.startswith(TEMPORARY) and await is_below(_TOO_MANY)):
-        await sender.activity.warn("too many blocks keep changing, or there is no room for them: sending all")
+        await sender.activity.warn(
+            "too many blocks keep changing, or there is no space for them: copying the whole disks"
+        )
         await sender.mirror({key: key for key in local})
         return ""
     await sender.mirror({key: key for key in tracked}, "none")

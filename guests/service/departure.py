@@ -101,7 +101,7 @@ async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Migr
         answer = await host.exchange.ask(plan.target, "check-arrival", offer=asdict(offer), processor=processor)
         _require_level(plan, host.running(vmid), answer)
         return _describe(plan, processor is not None, answer["address"], None)
-    async with host.occupy(vmid, f"it is moving to {node}", caller, state="moving", peer=node) as activity:
+    async with host.occupy(vmid, f"it is migrating to {node}", caller, state="moving", peer=node) as activity:
         plan = await _plan(host, vmid, node, wishes)
         try:
             return await _Departure(host, activity, plan, wishes.max_pause).run()
@@ -114,18 +114,18 @@ async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _
     guest, instance = await host.require_own(vmid), host.running(vmid)
     me, target = await tree.require_node(host.cluster), await tree.require_node(host.cluster, node)
     if target["local"]:
-        raise Conflict(f"guest {vmid} is already on {node}")
+        raise Conflict(f"VM {vmid} is already on {node}")
     require_majority(await host.cluster.status(), "a migration")
     await tree.require_target(host.cluster, node)  # a target of version 0.3.0 does not check this
     await tree.require_allowed(host.cluster, vmid, target)
     if instance is not None and not wishes.online:
-        raise UsageError(f"guest {vmid} is running", "add --online, or shut it down first")
+        raise UsageError(f"VM {vmid} is running", "add --online, or shut it down first")
     if instance is not None and (instance.process.is_paused() or await instance.read_status() != "running"):
-        raise Conflict(f"guest {vmid} is paused", "start or stop it first")
+        raise Conflict(f"VM {vmid} is paused", "start or stop it first")
     if instance is not None and not wishes.dry_run and not await asyncio.to_thread(quiescing.release, instance.folder):
-        raise Conflict(f"guest {vmid} may still be frozen for a copy", "run `clusterctl status`")
+        raise Conflict(f"VM {vmid} may still be frozen for a backup or replication", "run `clusterctl status`")
     if instance is not None and instance.has_lost_tpm():  # QEMU would hang, with the guest paused
-        raise Conflict(f"guest {vmid} has lost its TPM", f"first run `clusterctl guest shutdown {vmid}`")
+        raise Conflict(f"VM {vmid} has lost its TPM", f"first run `clusterctl guest shutdown {vmid}`")
     storages, files = await host.read_storages(), await tree.read_files(host.cluster, [DATACENTER, REPLICATION_JOBS])
     machine, local = await read_local_disks(host, guest, storages)
     await _check_nothing_is_left_behind(host, guest, storages, local)
@@ -160,14 +160,20 @@ async def read_local_disks(host: Host, guest: Guest, storages: Storages) -> tupl
         for disk in machine.disks:  # after `storage rename`, the old name may mean another storage
             storage, _, name = listed.get(disk.key, ("", "", ""))
             if name == disk.volume.partition(":")[2] and storage != disk.volume.partition(":")[0]:
-                raise Conflict(f"the guest's storage for {disk.key} has changed since its start", "restart the guest")
+                raise Conflict(
+                    f"the storage of {disk.key} has changed since the VM was started",
+                    "shut the VM down and start it again",
+                )
         if storages.local_volumes(machine.disks) != local:
-            raise Conflict(f"the local disks in {guest.vmid}.conf have changed since its start", "restart the guest")
+            raise Conflict(
+                f"the local disks in {guest.vmid}.conf have changed since the VM was started",
+                "shut the VM down and start it again",
+            )
     for disk in (disk for disk in machine.disks if disk.key in local):
         if local[disk.key].owner != guest.vmid or disk.read_only:
             text = f"{disk.key}: the local volume {local[disk.key]} is read-only or belongs to another guest"
             eject = f"run `clusterctl guest eject {guest.vmid} {disk.key}`, or " if disk.cdrom else ""
-            raise ConfigRefused(text, f"{eject}move it to a shared storage")
+            raise ConfigRefused(text, f"{eject}move the volume to shared storage")
     return machine, local
 
 
@@ -212,8 +218,8 @@ def _require_level(plan: _Plan, instance: Instance | None, answer: Mapping[str, 
     if level == 1 and is_set(plan.guest.keys, "template"):
         raise Conflict(f"{node} has an older version of clusterd, which ignores linked clones", f"update {node} first")
     if instance is not None and level < instance.level:
-        hint = f"update {node} first, or shut the guest down"
-        raise Conflict(f"{node} has an older version of clusterd, which lacks the guest's hardware", hint)
+        hint = f"update {node} first, or shut the VM down"
+        raise Conflict(f"{node} has an older version of clusterd, which lacks the VM's hardware", hint)
 
 
 def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> Answer:
@@ -243,7 +249,7 @@ class _Departure:
 
     async def run(self) -> Answer:
         host, activity, plan = self._host, self._activity, self._plan
-        failure: ClientError | OSError = Failed(f"{plan.target['name']} did not take the guest")
+        failure: ClientError | OSError = Failed(f"{plan.target['name']} did not take over the VM")
         try:
             if self._guest is None and not plan.local:
                 await self._hand_over(None, [])
@@ -298,7 +304,7 @@ class _Departure:
         _require_level(self._plan, self._guest, ready)
         self._address, vmid = ready["address"], self._plan.guest.vmid
         if ready.get("level", 1) == 1 and (await tree.read_file(self._host.cluster, backup_plan_path(vmid))).text:
-            ready["warnings"].append(f"until it is updated, it makes no scheduled backups of guest {vmid}")
+            ready["warnings"].append(f"until it is updated, it makes no scheduled backups of VM {vmid}")
         for warning in ready["warnings"]:
             await self._activity.warn(f"{self._plan.target['name']}: {warning}")
         return ready
@@ -356,7 +362,7 @@ class _Departure:
         except TimeoutError:
             if await tree.void(self._host.cluster, self._plan.guest, self._activity.on_doubt):
                 raise Failed(
-                    f"{self._plan.target['name']} has not taken the guest within {CONNECTION_TIMEOUT:g} s"
+                    f"{self._plan.target['name']} has not taken over the VM within {CONNECTION_TIMEOUT:g} s"
                 ) from None
         await asyncio.wait_for(target.expect("done"), _CLEANUP_TIMEOUT)
         self._confirmed = True
@@ -369,9 +375,9 @@ class _Departure:
                 await resume_after_migration(self._guest)
                 fate = "continues to run"
             except QemuGone:
-                fate = "does not respond" if self._guest.process.exists() else "has crashed"
+                fate = "is not responding" if self._guest.process.exists() else "has crashed"
         kind = Failed if isinstance(failure, ContactLost) else type(failure)
-        text = f"{failure.message}; guest {self._plan.guest.vmid} {fate} on {self._plan.guest.node}"
+        text = f"{failure.message}; VM {self._plan.guest.vmid} {fate} on {self._plan.guest.node}"
         return kind(text, "" if isinstance(failure, ContactLost) else failure.hint)
 
     async def _leave(self) -> None:
@@ -388,18 +394,20 @@ class _Departure:
                 f"{format_size(plan.machine.memory << 20)}, {'encrypted' if plan.route.secure else 'not encrypted'}"
             )
             await activity.step(f"copied the memory: {memory}")
-        await host.announce(activity, f"was moved from {plan.guest.node} to {name}")
+        await host.announce(activity, f"was migrated from {plan.guest.node} to {name}")
         if not self._confirmed:
             kept = f"; its old disks are still on {plan.guest.node}" if plan.local else ""
-            await activity.warn(f"{name} owns the guest, but has not confirmed that it runs{kept}")
+            await activity.warn(f"{name} owns the VM, but has not confirmed that the VM is running{kept}")
             return
         try:
             await asyncio.to_thread(self._dispose_of_disks)
         except (ClientError, OSError) as error:
-            await activity.warn(f"the old disks on {plan.guest.node} remain: {as_client_error(error).message}")
+            await activity.warn(
+                f"the old disks on {plan.guest.node} could not be removed: {as_client_error(error).message}"
+            )
             return
         if plan.generation:
-            await activity.step(f"{plan.guest.node} keeps the old disks as a copy, which {name} updates from now on")
+            await activity.step(f"{plan.guest.node} keeps the old disks as a replica, which {name} updates from now on")
 
     def _dispose_of_disks(self) -> None:
         host, plan = self._host, self._plan

@@ -35,7 +35,7 @@ _ZEROING_TIMEOUT = 6 * 3600.0  # the same limit while a new job fills the target
 
 class _Nodes(dict[str, dict[str, Any]]):
     def __missing__(self, name: str) -> NoReturn:
-        raise QemuGone(f"QEMU denies that it has the disk {name}")
+        raise QemuGone(f"QEMU does not report the disk {name}")
 
 
 async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
@@ -85,7 +85,7 @@ async def clean_up(instance: Instance) -> None:
     deadline = time.monotonic() + TIMEOUT
     while jobs := await instance.execute("query-jobs"):
         if time.monotonic() > deadline:
-            raise QemuGone(f"QEMU has not ended its jobs within {TIMEOUT:g} s")
+            raise QemuGone(f"QEMU has not finished its jobs within {TIMEOUT:g} s")
         for job in jobs:
             await instance.attempt("job-dismiss" if job["status"] == "concluded" else "job-cancel", {"id": job["id"]})
         await instance.wait_change(0.01)
@@ -139,7 +139,7 @@ class Sender:
         if self._target and (self._target.finished or self._target.lost):
             while self._target.poll():  # raises the target's error
                 pass
-            raise Failed(f"{self._target.name} has ended the transfer")
+            raise Failed(f"{self._target.name} has aborted the transfer")
         failures = select.poll()  # QEMU would notice only at its next write
         for connection in self._connections:
             failures.register(connection, 0)

@@ -53,8 +53,8 @@ class Draft:
             if not await asyncio.to_thread(volumes.exists, volume):
                 break
             if _is_claim(self.guest):
-                hint = f"check and remove {volumes.path(volume)}, or choose another number"
-                raise Conflict(f"the volume {volume} is left from an earlier guest {vmid}", hint)
+                hint = f"check and remove {volumes.path(volume)}, or choose another ID"
+                raise Conflict(f"the volume {volume} is left over from an earlier VM {vmid}", hint)
         volume = replace(volume, base=base.name) if base and volume.storage.kind == "dir" else volume
         self.created.append(volume)
         await _record(self.host, vmid, self.created)
@@ -71,7 +71,7 @@ class Draft:
             await change.commit(self.host.cluster)
         except Conflict:
             raise Conflict(
-                f"the file of guest {self.guest.vmid} was changed meanwhile", "run the command again"
+                f"the configuration of VM {self.guest.vmid} was changed in the meantime", "run the command again"
             ) from None
 
 
@@ -108,7 +108,7 @@ async def creating(host: Host, caller: Caller, vmid: int | None, what: str) -> A
                     yield draft
                 return
         if vmid:
-            raise Conflict(f"guest {vmid} exists already", "omit the number to get a free one")
+            raise Conflict(f"VM {vmid} already exists", "omit the ID to get a free one")
 
 
 async def _claim(host: Host, activity: Activity, is_next: bool) -> Guest | None:

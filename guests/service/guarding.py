@@ -8,12 +8,9 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping
 
 from clusterd.client import Conflict, Failed, NoQuorum
 from clusterd.host.process_stat import read_stat
-from guests.config.machine import Machine
-from guests.config.storage import Volume
 from guests.core.majority import find_quorum_obstacles
 from guests.fencing import guard, watchdog
 from guests.qemu.paths import HostPaths, Process, read_record, write_record
@@ -24,32 +21,23 @@ _START_TIMEOUT = 30.0  # seconds for the guard of a lab
 _starting = threading.Lock()
 
 
-def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:
-    """Return a message for each writable shared disk that uses the host's page cache.
-
-    Such a disk is unsafe, because cached writes could still reach it after the guest has been killed.
-    """
-    writable = (disk for disk in machine.disks if disk.volume and not disk.read_only)
-    return [f"{disk.key} needs cache=none" for disk in writable if volumes[disk.key].storage.shared and not disk.direct]
-
-
 async def check_fencing(host: Host) -> None:
     """Raise Failed if this host cannot guarantee to kill its protected guests in time. The check is skipped in labs."""
     if host.paths.in_lab:
         return
     obstacle = await asyncio.to_thread(watchdog.find_obstacle) if host.launcher.uses_systemd else "it has no systemd"
     if obstacle:
-        raise Failed(f"{(await host.cluster.connect()).node_name} cannot run protected guests: {obstacle}")
+        raise Failed(f"{(await host.cluster.connect()).node_name} cannot run HA guests: {obstacle}")
 
 
 async def start_guard(host: Host) -> None:
     """Start the fencing process unless it is running. Raises ClientError if this node may not run protected guests."""
-    hint = "to run it anyway, first use `clusterctl guest unprotect`"
+    hint = "to start it anyway, first turn its HA off with `clusterctl ha remove`"
     status = await host.cluster.status()
     if not status["quorum"]["quorate"]:
-        raise NoQuorum(f"a protected guest needs quorum: {status['quorum']['reason']}")
+        raise NoQuorum(f"an HA guest needs quorum: {status['quorum']['reason']}")
     if obstacles := find_quorum_obstacles(status):
-        raise Conflict(f"a protected guest cannot start: {'; '.join(obstacles)}", hint)
+        raise Conflict(f"an HA guest cannot start: {'; '.join(obstacles)}", hint)
     await check_fencing(host)
     await keep_guard(host)
 
@@ -111,6 +99,6 @@ def _keep_lab_guard(paths: HostPaths, daemon: str, renew: bool = False) -> None:
         except TimeoutError:
             child.kill()
             child.wait()
-            raise Failed("the guard of protected guests did not start", f"see {paths.lab}/services.log") from None
+            raise Failed("the fencer did not start", f"see {paths.lab}/services.log") from None
         child.returncode = 0  # prevents a warning: it outlives this process
         write_record(record, Process(child.pid, read_stat(child.pid).start))

@@ -45,7 +45,7 @@ class StorageWork:
         work: its argument is a function to call now and then, as a sign of life. That raises an error to abort.
         """
         hint = f"check {storage.location} and its server"
-        failure, alive = Unavailable(f"storage {storage.name} does not answer", hint), time.monotonic()
+        failure, alive = Unavailable(f"storage {storage.name} is not responding", hint), time.monotonic()
 
         def check() -> None:
             nonlocal alive

@@ -136,7 +136,7 @@ class Host:
                 deadline = time.monotonic() + _ABORT_TIMEOUT
                 continue
             if not yields or other.state == "undecided" or time.monotonic() > deadline:
-                raise Busy(f"guest {vmid} is busy: {other.what}", other.detail, busy=True)
+                raise Busy(f"VM {vmid} is busy: {other.what}", other.detail, busy=True)
             other.aborted = other.aborted or what
             with suppress(TimeoutError):
                 await asyncio.wait_for(other.ended.wait(), 1.0)
@@ -168,11 +168,11 @@ class Host:
         """
         guest = await tree.require_guest(self.cluster, vmid)
         if guest.node != (await tree.require_node(self.cluster))["name"]:
-            raise Conflict(f"guest {vmid} belongs to {guest.node} now", "run the command again")
+            raise Conflict(f"VM {vmid} now belongs to {guest.node}", "run the command again")
         if lock := guest.keys.get("lock"):
             hint = f"if no other program uses it, remove that line: clusterctl fs edit {guest.path}"
             if guest.text.startswith(renumbering_lock(old := lock.removeprefix("renumber-")[:10])):
-                hint = f"to complete the change of its number, run `clusterctl guest renumber {old} {vmid}`"
+                hint = f"to complete the change of its ID, run `clusterctl guest renumber {old} {vmid}`"
             raise Conflict(f"{vmid}.conf has the line `lock: {lock[:40]}`", hint)
         if not even_if_held:
             await tree.require_released(self.cluster, vmid)
@@ -184,7 +184,7 @@ class Host:
 
     def note(self, vmid: int, text: str) -> None:
         """Add a line to both the guest's log and the service's log."""
-        self.log.info(f"guest {vmid}: {text}")
+        self.log.info(f"VM {vmid}: {text}")
         with suppress(OSError), self.paths.log(vmid).open("a") as file:
             file.write(f"{time.strftime('%Y-%m-%d %H:%M:%S')} {text}\n")
 
@@ -196,7 +196,7 @@ class Host:
         user = activity.caller.user  # only a claim; the daemon has recorded the request with the real caller
         self.note(activity.vmid, f"{text} (by {user})" if user else text)
         with suppress(ClientError):
-            await self.cluster.write_log(f"guest {activity.vmid} {text}", tag="clusterd-guests")
+            await self.cluster.write_log(f"VM {activity.vmid} {text}", tag="clusterd-guests")
 
     def set_planned(self, planned: PlannedWork) -> None:
         """Replace the planned work. It is stored, so that a restart of this service does not prolong it."""
@@ -263,7 +263,7 @@ class Host:
         if instance is None:
             return GuestState()
         if instance.process.is_paused():
-            return GuestState("paused", since, detail="a signal has stopped its QEMU")
+            return GuestState("paused", since, detail="a signal has stopped its QEMU process")
         if instance.status == "running":
             pending, addresses = " ".join(self.pending.get(vmid, [])[:8])[:120], " ".join(instance.addresses)
             return GuestState("running", since, pending=pending, addresses=addresses)
@@ -276,11 +276,14 @@ def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterat
     """Yield a problem for each guest that stays paused until an administrator intervenes."""
     for vmid, state in states.items():
         if state.state == "undecided":
-            fix = "Bring the missing nodes back. If lost: clusterctl recover, then clusterctl node remove NODE --force"
-            text = f"guest {vmid} is paused: only a majority can decide its migration"
+            fix = "Bring the nodes back. If lost: clusterctl recover, then clusterctl node remove NODE --force"
+            text = f"VM {vmid} is paused: its migration cannot finish without a majority of the votes"
             yield Trouble("error", text, fix, code="guest_undecided", guest=vmid)
         elif state.state == "paused" and vmid in disk_failed:
-            text, fix = f"guest {vmid} is paused: {_DISK_ERROR}", f"Make room, then: clusterctl guest start {vmid}"
+            text, fix = (
+                f"VM {vmid} is paused: {_DISK_ERROR}",
+                f"Free up disk space, then: clusterctl guest start {vmid}",
+            )
             yield Trouble("error", text, fix, code="guest_disk_error", guest=vmid)
 
 
@@ -292,7 +295,7 @@ def available_memory() -> int:
 def require_memory(machine: Machine, reserved: int = 0) -> None:
     """Raise Failed if this host has less memory available than a guest may use. reserved: MiB for other guests."""
     if machine.memory > (available := max(0, available_memory() - reserved)):
-        text = f"it needs {machine.memory} MiB of memory, and {available} MiB are available"
+        text = f"the VM needs {machine.memory} MiB of memory, but only {available} MiB are available"
         raise Failed(text, f"stop other guests, or run `clusterctl guest set {machine.vmid} memory=MIB`")
 
 

@@ -16,13 +16,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterd.client import ClientError, ConfigRefused
-from clusterd.paths import HA_FOLDER, REPLICATION_JOBS, STORAGES
+from clusterd.paths import HA_FOLDER, STORAGES
 from clusterd.text import format_size, join_first, label_list
 from guests.cluster import tree
-from guests.cluster.overview import find_other_manager, read_reports
-from guests.cluster.reports import Report, Trouble
+from guests.cluster.failover import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
+from guests.cluster.overview import find_other_manager
+from guests.cluster.reports import Trouble
 from guests.cluster.tree import Guest
-from guests.config import jobs
 from guests.config.editing import find_pending
 from guests.config.guest_file import is_set
 from guests.config.machine import Machine, parse_machine
@@ -34,7 +34,7 @@ from guests.qemu.instance import Instance
 from guests.qemu.tap import Port, attach_tap, read_ports
 from guests.service.arrival import check_machine
 from guests.service.changed_blocks import tracked_keys
-from guests.service.guarding import check_fencing, find_cached_disks
+from guests.service.guarding import check_fencing
 from guests.service.host import Host, as_client_error
 
 if TYPE_CHECKING:
@@ -51,24 +51,16 @@ _PROXMOX_RESOURCES = f"{HA_FOLDER}/resources.cfg"
 
 @dataclass(frozen=True, slots=True)
 class _Facts:
-    """This node's view of the cluster in one round.
-
-    holders: guest number -> the nodes to which its local disks are replicated.
-    away:    the nodes that are offline, or receive no guests.
-    silent:  those that are online, but do not report.
-    """
+    """This node's view of the cluster in one round."""
 
     me: Node
     guests: list[Guest]
     owners: dict[int, str]
     protected: set[int]
-    holders: dict[int, set[str]]
     rules: Rules
     storages: Storages
     storage_revision: int
-    reports: dict[str, Report]
-    away: set[str]
-    silent: set[str]
+    candidates: Candidates
 
 
 class Inspector:
@@ -98,34 +90,31 @@ class Inspector:
 
     async def _read_facts(self) -> _Facts:
         cluster = self._host.cluster
-        nodes, owners = (await cluster.nodes())["nodes"], await tree.read_owners(cluster)
-        me, files = await tree.require_node(cluster), await tree.read_files(cluster, [STORAGES, REPLICATION_JOBS])
-        protected, holders = set(await tree.read_protections(cluster)), dict[int, set[str]]()
-        for job in jobs.read_jobs(files[REPLICATION_JOBS].text):
-            holders.setdefault(job.vmid, set()).add(job.target)
+        owners = await tree.read_owners(cluster)
+        me = await tree.require_node(cluster)
+        storage_file = await tree.read_file(cluster, STORAGES)
+        protected = set(await tree.read_protections(cluster))
+        candidates = await read_candidates(cluster)
+        holders = candidates.replica_nodes
         wanted = {
             vmid: node for vmid, node in owners.items() if node == me["name"] or vmid in protected or vmid in holders
         }
-        reports = await read_reports(cluster)
         return _Facts(
             me,
             await tree.read_guests(cluster, wanted),
             owners,
             protected,
-            holders,
             await tree.read_rules(cluster),
-            Storages(files[STORAGES].text, me["name"]),
-            files[STORAGES].revision,
-            reports,
-            {node["name"] for node in nodes if not node["online"]} | await tree.read_closed(cluster),
-            {node["name"] for node in nodes if node["online"] and node["name"] not in reports},
+            Storages(storage_file.text, me["name"]),
+            storage_file.revision,
+            candidates,
         )
 
     async def _round(self, facts: _Facts) -> None:
         host, me = self._host, facts.me["name"]
         own = [guest for guest in facts.guests if guest.node == me]
         unable = {guest.vmid: await self._judge(facts, guest) for guest in facts.guests if guest.node != me}
-        unable |= {vmid: "a rule forbids it" for vmid, rule in facts.rules.items() if not rule.allows(facts.me)}
+        unable |= {vmid: RULE_FORBIDS for vmid, rule in facts.rules.items() if not rule.allows(facts.me)}
         self._verdicts = {vmid: verdict for vmid, verdict in self._verdicts.items() if vmid in unable}
         running = {guest: instance for guest in own if (instance := host.running(guest.vmid))}
         pending = {guest.vmid: find_pending(instance.text, guest.text) for guest, instance in running.items()}
@@ -135,11 +124,11 @@ class Inspector:
         found += [trouble async for trouble in self._check_running({guest.vmid: it for guest, it in running.items()})]
         listed = re.findall(r"^vm: *(\d{1,9})\s*$", (await tree.read_file(host.cluster, _PROXMOX_RESOURCES)).text, re.M)
         if ignored := sorted({guest.vmid for guest in own} & set(map(int, listed)) - facts.protected):
-            text = f"{_PROXMOX_RESOURCES} has no effect: nothing restarts {label_list('guest', ignored)} if {me} fails"
-            fix = f"clusterctl guest protect {ignored[0]}, or remove it there"
+            text = f"{_PROXMOX_RESOURCES} has no effect: nothing restarts {label_list('VM', ignored)} if {me} fails"
+            fix = f"clusterctl ha add {ignored[0]}, or remove the VM from that file"
             found.append(Trouble("warning", text, fix, code="guest_ha_ignored"))
         for name in host.storage_work.list_hanging():
-            text, fix = f"storage {name} does not answer on {me}", f"Check its server, or its disks on {me}"
+            text, fix = f"storage {name} is not responding on {me}", f"Check its server, or its disks on {me}"
             found.append(Trouble("error", text, fix, code="storage_hangs"))
         unable = {vmid: reason for vmid, reason in unable.items() if reason}
         if (unable, pending) != (host.unable, host.pending):
@@ -182,10 +171,10 @@ class Inspector:
                         await asyncio.to_thread(attach_tap, taps[card], card)
                         host.note(vmid, f"{card.key} had lost the bridge {card.bridge}, and is connected again")
                     except ClientError as error:
-                        text, fix = f"guest {vmid} has lost its network: {error.message}", f"ifup {card.bridge}"
+                        text, fix = f"VM {vmid} has lost its network: {error.message}", f"ifup {card.bridge}"
                         yield Trouble("error", text, fix, code="guest_without_network", guest=vmid)
                 if instance.has_lost_tpm():
-                    text = f"guest {vmid} has lost its TPM: it cannot move, and a reboot would switch it off"
+                    text = f"VM {vmid} has lost its TPM: it cannot migrate, and a reboot would power it off"
                     fix = f"clusterctl guest shutdown {vmid} && clusterctl guest start {vmid}"
                     yield Trouble("error", text, fix, code="guest_without_tpm", guest=vmid)
                 if instance.holding.locked() or instance.process.is_paused():
@@ -193,16 +182,16 @@ class Inspector:
                 async with instance.holding:  # also during an operation: a copy may go on for hours after its freeze
                     is_released = await asyncio.to_thread(quiescing.release, instance.folder)
                 if not is_released:
-                    text = f"guest {vmid} may still be frozen for a copy: its agent does not answer"
+                    text = f"VM {vmid} may still have frozen file systems: its guest agent is not responding"
                     yield Trouble("error", text, f"clusterctl guest reset {vmid}", code="guest_frozen", guest=vmid)
                 if vmid in host.activities:
                     continue
                 if instance.status == "suspended":
-                    text, fix = f"guest {vmid} has suspended itself", f"clusterctl guest start {vmid}"
+                    text, fix = f"VM {vmid} has suspended itself", f"clusterctl guest start {vmid}"
                     yield Trouble("warning", text, fix, code="guest_suspended", guest=vmid)
                 elif instance.status == "running" and not await self._has_booted(instance, machine, list(own.values())):
-                    text = f"guest {vmid} has not booted: it reads almost nothing from its disks"
-                    fix = f"clusterctl guest {'screen' if machine.display else 'console'} {vmid}"
+                    text = f"VM {vmid} has not booted: it reads almost nothing from its disks"
+                    fix = f"clusterctl guest {'vnc' if machine.display else 'console'} {vmid}"
                     yield Trouble("warning", text, fix, code="guest_not_booted", guest=vmid)
 
     async def _has_booted(self, instance: Instance, machine: Machine, ports: list[Port]) -> bool:
@@ -227,24 +216,29 @@ def _check_promises(facts: _Facts, guest: Guest, is_running: bool) -> Iterator[T
     """Yield the problems of one of this node's guests with its file, its rules and its standby nodes."""
     vmid, me = guest.vmid, guest.node
     if not facts.rules[vmid].allows(facts.me):
-        text, fix = f"guest {vmid} is on {me}, which its rule forbids", f"See: clusterctl guest rule {vmid}"
+        text, fix = (
+            f"VM {vmid} is on {me}, which its affinity rule does not allow",
+            f"See: clusterctl guest rule {vmid}",
+        )
         yield Trouble("warning", text, fix, code="guest_rule_broken", guest=vmid)
     for other, text in facts.rules.objections(vmid, me, facts.owners):
-        if vmid < other and not (facts.away or facts.silent):  # otherwise, there may be no better place
-            fix = f"Move one of them: clusterctl guest migrate {vmid} NODE --online"
+        if vmid < other and not (
+            facts.candidates.unavailable or facts.candidates.silent
+        ):  # otherwise, there may be no better place
+            fix = f"Migrate one of them: clusterctl guest migrate {vmid} NODE --online"
             yield Trouble("warning", text, fix, code="guest_rule_broken", guest=vmid)
-    is_promised = vmid in facts.protected or vmid in facts.holders
+    is_promised = vmid in facts.protected or vmid in facts.candidates.replica_nodes
     if not (is_promised or is_running or is_set(guest.keys, "onboot")):
         return
     try:
         machine = parse_machine(vmid, guest.text)
         reason = _find_no_standby(facts, guest, machine) if is_promised else ""
     except ConfigRefused as error:
-        text, fix = f"guest {vmid} could not be started again: {error.message}", f"clusterctl fs edit {guest.path}"
+        text, fix = f"VM {vmid} could not be started again: {error.message}", f"clusterctl fs edit {guest.path}"
         yield Trouble("error" if is_promised else "warning", text, fix, code="guest_file_invalid", guest=vmid)
         return
     if reason:
-        text = f"guest {vmid} could not be started elsewhere if {me} failed: {reason}"
+        text = f"VM {vmid} could not fail over if {me} failed: {reason}"
         yield Trouble("warning", text, f"clusterctl guest status {vmid}", code="guest_no_standby", guest=vmid)
 
 
@@ -252,48 +246,38 @@ def _find_no_standby(facts: _Facts, guest: Guest, machine: Machine) -> str:
     """Return why no other node could take a guest over, or "". Nodes that are away have problems of their own."""
     vmid, storages = guest.vmid, facts.storages
     if vmid in facts.protected and (cached := find_cached_disks(machine, storages.volumes(machine.disks))):
-        return f"it is protected, so {cached[0]}"
-    if (local := storages.local_volumes(machine.disks)) and not _list_standbys(facts, guest, machine):
-        return f"{next(iter(local))} is neither on a shared storage nor replicated"
+        return f"as an HA guest, its disk {cached[0]}"
+    if (local := storages.local_volumes(machine.disks)) and not facts.candidates.judge(guest, machine, facts.storages):
+        return f"{next(iter(local))} is neither on shared storage nor replicated"
     reasons = []
-    for name, reason in _list_standbys(facts, guest, machine).items():
-        if name in facts.away or not (reason or facts.reports[name].memory < machine.memory):
+    for name, reason in facts.candidates.judge(guest, machine, facts.storages).items():
+        if name in facts.candidates.unavailable or not (
+            reason or facts.candidates.reports[name].memory < machine.memory
+        ):
             return ""
-        reason = reason or f"only {format_size(facts.reports[name].memory << 20)} of memory are free"
+        reason = reason or f"only {format_size(facts.candidates.reports[name].memory << 20)} of memory are free"
         reasons.append(f"{name}: {reason}")
     return "; ".join(reasons[:3])
-
-
-def _list_standbys(facts: _Facts, guest: Guest, machine: Machine) -> dict[str, str]:
-    """Return each other node that has a guest's disks, and why it could not run the guest even with enough memory."""
-    names, storages = {*facts.reports, *facts.away, *facts.silent} - {guest.node}, facts.storages
-    if storages.local_volumes(machine.disks):
-        names &= facts.holders.get(guest.vmid, set())
-    is_new = machine.has_new_devices or any(volume.base for volume in storages.volumes(machine.disks).values())
-
-    def judge(name: str) -> str:
-        if name in facts.away:
-            return "it is away"
-        if (report := facts.reports.get(name)) is None:
-            return "clusterd-guests is not running"
-        is_old = is_new and report.level == 1
-        return report.unable.get(guest.vmid, "its version of clusterd lacks the guest's hardware" if is_old else "")
-
-    return {name: judge(name) for name in sorted(names)}
 
 
 def _check_memory(facts: _Facts, running: list[Guest]) -> Iterator[Trouble]:
     """Yield a problem if the other nodes lack the memory for all of these guests that are protected or replicated."""
     needs: dict[int, tuple[int, list[str]]] = {}
-    for guest in (guest for guest in running if guest.vmid in facts.protected or guest.vmid in facts.holders):
+    for guest in (
+        guest for guest in running if guest.vmid in facts.protected or guest.vmid in facts.candidates.replica_nodes
+    ):
         with suppress(ConfigRefused):  # it has a problem of its own
             machine = parse_machine(guest.vmid, guest.text)
-            if able := [name for name, reason in _list_standbys(facts, guest, machine).items() if not reason]:
+            if able := [
+                name for name, reason in facts.candidates.judge(guest, machine, facts.storages).items() if not reason
+            ]:
                 needs[guest.vmid] = machine.memory, able
-    free = {name: facts.reports[name].memory for _, able in needs.values() for name in able}
+    free = {name: facts.candidates.reports[name].memory for _, able in needs.values() for name in able}
     if at_risk := find_crowded_out(needs, free):
         total = format_size(sum(size for size, _ in needs.values()) << 20)
         left = join_first([f"{name} has {format_size(size << 20)} free" for name, size in sorted(free.items())])
-        text = f"if {facts.me['name']} failed, no memory might be left for {label_list('guest', at_risk)}"
-        text += f": its protected and replicated guests need {total} together, and {left}"
-        yield Trouble("warning", text, "Stop guests on those nodes, or protect fewer", code="guest_no_standby")
+        text = f"if {facts.me['name']} failed, there might not be enough memory for {label_list('VM', at_risk)}"
+        text += f": its HA guests and replicated guests need {total} in total, and {left}"
+        yield Trouble(
+            "warning", text, "Stop guests on those nodes, or remove some guests from HA", code="guest_no_standby"
+        )

@@ -57,8 +57,8 @@ async def send_until_paused(sender: Sender, max_pause: float, limit: int) -> Non
                 since = loop.time()
             elif ram["dirty-sync-count"] > rounds and loop.time() > since + STEP:
                 if pause >= max_pause:
-                    text = f"the guest changes its memory too fast for a pause of {max_pause:g} s"
-                    raise Failed(text, "allow more with --max-pause, or use a faster network")
+                    text = f"the VM changes its memory too fast for a pause of {max_pause:g} s"
+                    raise Failed(text, "allow a longer pause with --max-pause, or use a faster network")
                 pause, rounds, since = min(2 * pause, max_pause), ram["dirty-sync-count"], loop.time()
                 await instance.execute("migrate-set-parameters", {"downtime-limit": round(pause * 1000)})
             left = f"{format_size(ram['remaining'])} of {format_size(ram['total'])} left"
@@ -77,7 +77,7 @@ async def wait_until_ended(instance: Instance) -> str:
         if status in _ENDED and await instance.read_status() != "finish-migrate":
             break
         if time.monotonic() > deadline:
-            raise QemuGone(f"QEMU has not ended its migration within {TIMEOUT:g} s")
+            raise QemuGone(f"QEMU has not finished its migration within {TIMEOUT:g} s")
         await instance.wait_change(0.01)
     return str(status)
 

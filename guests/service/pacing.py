@@ -37,7 +37,7 @@ class Pacer:
             self._least, self._since, self._done = left, now, done
         elif now > self._since + PERIOD and done > self._done:  # otherwise, the target hangs
             if self._speed == math.inf:
-                await self._activity.warn("the guest writes faster than it is copied, and is slowed down meanwhile")
+                await self._activity.warn("the VM writes faster than its disks are copied, so its writes are throttled")
             self._speed = max(_SLOWEST, min(self._speed, (done - self._done) / (now - self._since)) / 2)
             self._least, self._since, self._done = left, now, done
             (self._instance.folder / _SLOWED).touch()

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, Timeout
 from guests.cluster import tree
+from guests.cluster.failover import find_cached_disks
 from guests.cluster.tree import Change, Guest
 from guests.config.guest_file import is_set
 from guests.config.machine import parse_machine
@@ -19,7 +20,7 @@ from guests.qemu.starter import BUTTON_INTERVAL
 from guests.service import boot_list
 from guests.service.activity import Activity, Caller, Rank
 from guests.service.clones import require_no_clones
-from guests.service.guarding import find_cached_disks, keep_guard, start_guard
+from guests.service.guarding import keep_guard, start_guard
 from guests.service.host import Host, require_memory
 
 Answer = dict[str, object]
@@ -85,7 +86,7 @@ async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
     mark = await tree.read_file(host.cluster, path)
     if protection := parse_protection(mark.text):
         if obstacles:
-            raise ConfigRefused(f"guest {guest.vmid} is protected, so {'; '.join(obstacles)}")
+            raise ConfigRefused(f"VM {guest.vmid} is an HA guest, so {'; '.join(obstacles)}")
         await start_guard(host)
         change.write(path, mark, Protection(protection.patience, (await tree.require_node(host.cluster))["id"]).text)
     await change.commit(host.cluster)
@@ -94,7 +95,7 @@ async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
 
 async def _resume(host: Host, activity: Activity, guest: Guest, instance: Instance) -> bool:
     if instance.process.is_paused():
-        raise Conflict(f"guest {guest.vmid} is paused by a signal", "run `clusterctl status`")
+        raise Conflict(f"VM {guest.vmid} is paused by a signal", "run `clusterctl status`")
     status = await instance.read_status()
     if status == "running":
         return False
@@ -113,7 +114,7 @@ async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None
     async with host.occupy(vmid, "it is shutting down", caller) as activity:
         if (instance := host.running(vmid)) is not None:
             if instance.process.is_paused() or await instance.read_status() != "running":
-                raise Conflict(f"guest {vmid} is paused", f"run `clusterctl guest stop {vmid}`")
+                raise Conflict(f"VM {vmid} is paused", f"run `clusterctl guest stop {vmid}`")
             seconds = parse_machine(vmid, instance.text).startup.down if timeout is None else timeout
             host.shutting_down.add(vmid)
             if await press_until_off(activity, instance, seconds):
@@ -122,8 +123,8 @@ async def shut_down(host: Host, caller: Caller, vmid: int, timeout: float | None
                 await instance.quit()
                 await host.announce(activity, f"was stopped, because it did not shut down within {seconds:g} s")
             else:
-                hint = f"to switch it off, run `clusterctl guest stop {vmid}`"
-                raise Timeout(f"guest {vmid} is still running after {seconds:g} s", hint)
+                hint = f"to power it off, run `clusterctl guest stop {vmid}`"
+                raise Timeout(f"VM {vmid} is still running after {seconds:g} s", hint)
         await stay_stopped(host, activity)
         return {"changed": instance is not None}
 
@@ -156,7 +157,7 @@ async def stop(host: Host, caller: Caller, vmid: int) -> Answer:
         else:
             guest = await tree.require_guest(host.cluster, vmid, linearizable=False)
             if guest.node != (await tree.require_node(host.cluster))["name"]:
-                raise Conflict(f"guest {vmid} has just moved to another node", "run the command again")
+                raise Conflict(f"VM {vmid} has just migrated to another node", "run the command again")
         if changed := was_running or instance is not None:
             await host.announce(activity, "was stopped")
         await stay_stopped(host, activity)
@@ -178,7 +179,7 @@ async def stay_stopped(host: Host, activity: Activity) -> None:
             change.write(path, mark, Protection(protection.patience, 0).text)
             await change.commit(host.cluster)
     except ClientError as error:
-        await activity.warn(f"if it is protected, it will be started again: {error.message}")
+        await activity.warn(f"if the VM is an HA guest, it will be started again: {error.message}")
 
 
 async def reset(host: Host, caller: Caller, vmid: int) -> Answer:
@@ -186,7 +187,7 @@ async def reset(host: Host, caller: Caller, vmid: int) -> Answer:
     async with host.occupy(vmid, "it is being reset", caller) as activity:
         instance = host.running(vmid)
         if instance is None or instance.process.is_paused():
-            raise Conflict(f"guest {vmid} is not running", f"run `clusterctl guest start {vmid}`")
+            raise Conflict(f"VM {vmid} is not running", f"run `clusterctl guest start {vmid}`")
         await instance.execute("system_reset")
         await host.announce(activity, "was reset")
         return {"changed": True}

@@ -16,6 +16,7 @@ from clusterd.config import sleep_plan
 from clusterd.paths import sleep_path
 from clusterd.text import join_names
 from guests.cluster import tree
+from guests.cluster.failover import find_cached_disks
 from guests.cluster.tree import Change, Guest
 from guests.config.machine import parse_machine
 from guests.config.protection import MAX_PATIENCE, Protection, protection_path
@@ -26,7 +27,7 @@ from guests.fencing import watchdog
 from guests.fencing.guard import boot_time
 from guests.service.activity import Activity, Caller
 from guests.service.arrival import check_machine
-from guests.service.guarding import check_fencing, find_cached_disks, keep_guard, start_guard
+from guests.service.guarding import check_fencing, keep_guard, start_guard
 from guests.service.host import Host
 from guests.service.power import Answer
 
@@ -37,8 +38,8 @@ async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run:
     patience: seconds without a majority after which this node kills the guest.
     """
     if not 1 <= patience <= MAX_PATIENCE:
-        raise Conflict(f"the patience must be 1 to {MAX_PATIENCE} s")
-    async with host.occupy(vmid, "it is being protected", caller) as activity:
+        raise Conflict(f"the grace period must be 1 to {MAX_PATIENCE} s")
+    async with host.occupy(vmid, "it is being added to HA", caller) as activity:
         guest = await host.require_own(vmid)
         awake = await _check_sleepers(host, vmid)
         nodes, copied = await _check_conditions(host, activity, guest)
@@ -49,7 +50,7 @@ async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run:
             except Conflict:
                 await _check_sleepers(host, vmid)  # gives the reason if a node has just begun to sleep
                 raise
-            await host.announce(activity, f"is protected, with a patience of {patience} s")
+            await host.announce(activity, f"was added to HA, with a grace period of {patience} s")
         return {"patience_s": patience, "restart_after_s": patience + MARGIN, "nodes": nodes, "asks": copied}
 
 
@@ -67,10 +68,10 @@ async def _check_sleepers(host: Host, vmid: int) -> list[str]:
         votes = sleep_plan.votes_without((await host.cluster.config_text())["text"].encode(), sleepers)
         if votes < LEAST_VOTES:
             names = list(sleepers.values())
-            while_asleep = f"while {join_names(names)} {'sleeps' if len(names) == 1 else 'sleep'}"
-            text = f"{while_asleep}, the cluster has {votes} of the {LEAST_VOTES} votes that it needs"
+            while_asleep = f"while {join_names(names)} {'is' if len(names) == 1 else 'are'} asleep"
+            text = f"{while_asleep}, the cluster has {votes} of the {LEAST_VOTES} votes that HA needs"
             commands = join_names([f"`clusterctl node wake {name}`" for name in names])
-            raise Conflict(f"guest {vmid} cannot be protected: {text}", f"first run {commands}")
+            raise Conflict(f"VM {vmid} cannot be added to HA: {text}", f"first run {commands}")
     return [node["name"] for node in nodes if node["id"] not in sleepers]
 
 
@@ -87,18 +88,18 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     obstacles = find_quorum_obstacles(status)
     obstacles += find_cached_disks(machine, volumes)
     if local and not holders:
-        obstacles.append(f"{local[0]} is neither on a shared storage nor replicated")
+        obstacles.append(f"{local[0]} is neither on shared storage nor replicated")
     if (instance := host.running(guest.vmid)) and parse_machine(guest.vmid, instance.text).disks != machine.disks:
-        obstacles.append("its disks have changed since its start: restart it")
+        obstacles.append("its disks have changed since it was started: shut it down and start it again")
     able, warnings = [], []
     for node in status["nodes"]:
         if not node["local"] and not rule.allows(node):
-            warnings.append(f"a rule forbids it on {node['name']}")
+            warnings.append(f"an affinity rule does not allow it on {node['name']}")
             continue
         try:
             if (await host.exchange.ask(node, "check-standby", guest=guest))["virtual"]:
                 warnings.append(
-                    f"{node['name']} is a virtual machine: if its hypervisor freezes it, a guest may run twice"
+                    f"{node['name']} is itself a VM: if its hypervisor freezes it, an HA guest may run twice"
                 )
             able += [node["name"]] if not node["local"] and (not local or node["name"] in holders) else []
         except ClientError as error:
@@ -106,10 +107,10 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     if not able and not obstacles:
         obstacles += ["no other node could run it", *warnings]
     if obstacles:
-        raise Conflict(f"guest {guest.vmid} cannot be protected: {'; '.join(obstacles)}", "nothing was changed")
+        raise Conflict(f"VM {guest.vmid} cannot be added to HA: {'; '.join(obstacles)}", "nothing was changed")
     await activity.step(f"{status['quorum']['votes']['total']} votes are present, and no minority can be quorate")
     await activity.step(
-        "its local disks are replicated" if local else "its disks are shared and bypass the hosts' caches"
+        "the VM's local disks are replicated" if local else "the VM's disks are shared and bypass the hosts' caches"
     )
     if host.paths.in_lab:
         await activity.warn("a lab has no watchdogs: a node that hangs would not be reset")
@@ -127,7 +128,7 @@ async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
         await asyncio.to_thread(check_machine, host, parse_machine(guest.vmid, guest.text), await host.read_storages())
     except ClientError as error:
         name, hint = (await tree.require_node(host.cluster))["name"], f" ({error.hint})" if error.hint else ""
-        raise Conflict(f"{name} cannot run it: {error.message}{hint}") from None
+        raise Conflict(f"{name} cannot run the VM: {error.message}{hint}") from None
     return {"virtual": not host.paths.in_lab and watchdog.is_virtual()}
 
 
@@ -166,7 +167,7 @@ async def _mark(host: Host, guest: Guest, patience: int, awake: list[str]) -> No
 
 async def unprotect(host: Host, caller: Caller, vmid: int) -> Answer:
     """Disable the automatic restart of a guest."""
-    async with host.occupy(vmid, "its protection is being removed", caller) as activity:
+    async with host.occupy(vmid, "it is being removed from HA", caller) as activity:
         guest, path = await host.require_own(vmid), protection_path(vmid)
         mark = await tree.read_file(host.cluster, path)
         change = tree.touch(guest) if mark.revision else Change()
@@ -175,5 +176,5 @@ async def unprotect(host: Host, caller: Caller, vmid: int) -> Answer:
         if (instance := host.running(vmid)) is not None:
             instance.set_patience(0)
         if mark.revision:
-            await host.announce(activity, "is no longer protected")
+            await host.announce(activity, "was removed from HA")
         return {"changed": bool(mark.revision)}

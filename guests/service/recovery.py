@@ -65,10 +65,10 @@ async def _recover_instance(host: Host, activity: Activity, instance: Instance) 
     me = guest is not None and guest.node == (await tree.require_node(host.cluster))["name"]
     if guest is not None and me and await tree.void(host.cluster, guest, activity.on_doubt):
         await resume_after_migration(instance)
-        host.note(activity.vmid, "continues here after an interrupted migration")
+        host.note(activity.vmid, "keeps running here after an interrupted migration")
     else:
         await instance.kill()
-        host.note(activity.vmid, "has moved away during an interrupted migration")
+        host.note(activity.vmid, "has left this node during an interrupted migration")
 
 
 async def _wait_for_owner(host: Host, activity: Activity) -> tree.Guest | None:
@@ -92,10 +92,12 @@ async def end_if_not_here(host: Host, vmid: int, *, without_file: bool) -> None:
         others = await _other_nodes(host)
         if instance is not None and guest is not None and guest.node in others:
             await instance.kill()
-            await host.announce(activity, f"was still running on another node than {guest.node}, and was killed there")
+            await host.announce(
+                activity, f"belongs to {guest.node}, but was still running elsewhere and was killed there"
+            )
         elif instance is not None and guest is None and without_file:
             await instance.quit()
-            await host.announce(activity, "was stopped, because its file was removed")
+            await host.announce(activity, "was stopped, because its configuration file was removed")
 
 
 async def kill_if_elsewhere(host: Host, vmid: int) -> None:
@@ -110,7 +112,7 @@ async def kill_if_elsewhere(host: Host, vmid: int) -> None:
         return
     if guest.node in await _other_nodes(host) and instance.process.exists():
         await instance.kill()
-        host.note(vmid, f"belongs to {guest.node} now, so its QEMU here was ended")
+        host.note(vmid, f"now belongs to {guest.node}, so its QEMU process here was stopped")
 
 
 async def _other_nodes(host: Host) -> set[str]:

@@ -37,7 +37,7 @@ async def _check(host: Host) -> None:
     me, unmet = (await tree.require_node(host.cluster))["name"], []
     for name in [name for name in errors if name in needs][:_MAX_TROUBLES]:
         error, guests = errors[name], needs[name]
-        text = f"{me} cannot run {label_list('guest', guests)}: {error.message}"
+        text = f"{me} cannot run {label_list('VM', guests)}: {error.message}"
         fix = error.hint[:1].upper() + error.hint[1:]
         unmet.append(Trouble("warning", text, fix, code="storage_not_allowed"))
     refused = tuple(sorted(errors, key=lambda name: name not in needs)[:_MAX_NAMES])

@@ -82,7 +82,7 @@ async def close_window(host: Host) -> None:
             await host.cluster.transaction(
                 [{"op": "rm", "path": MAINTENANCE_WINDOW, "revision": host.planned.revision}]
             )
-            await host.cluster.write_log("maintenance has ended: its time is over", tag="clusterd-guests")
+            await host.cluster.write_log("HA has resumed: the pause is over", tag="clusterd-guests")
 
 
 def next_step(host: Host, vmid: int, protection: Protection) -> Step | None:
@@ -92,7 +92,7 @@ def next_step(host: Host, vmid: int, protection: Protection) -> Step | None:
 
 async def change_mark(host: Host, vmid: int) -> None:
     """Set, renew or give up the mark of one of this node's guests. Raises ClientError."""
-    async with host.occupy(vmid, "its guard is being adjusted") as activity:
+    async with host.occupy(vmid, "its fencing is being updated") as activity:
         activity.is_brief = True
         guest, protection = await tree.find_guest(host.cluster, vmid), await tree.read_protection(host.cluster, vmid)
         status, instance = await host.cluster.status(), host.running(vmid)
@@ -112,6 +112,6 @@ async def change_mark(host: Host, vmid: int) -> None:
             except Conflict:
                 return  # the next round reads the files again
         if (ring := majority_ring(status)) is None or majority_ring(await host.cluster.status()) != ring:
-            raise NoQuorum("only a majority can relax a guard")
+            raise NoQuorum("pausing the fencer needs a majority of the votes")
         if instance is not None:
             instance.set_relaxed(step.after)

@@ -29,15 +29,15 @@ from guests.service.power import Answer
 async def renumber(host: Host, caller: Caller, vmid: int, new: int) -> Answer:
     """Give the guest `vmid` the number `new`. Raises Conflict if it is running or replicated, or `new` is in use."""
     if not LEAST_ID <= new <= MAX_ID:
-        raise UsageError(f"a guest's number must be {LEAST_ID} to {MAX_ID}", "run `clusterctl guest next-id`")
-    cluster, what, lock = host.cluster, f"it is getting the number {new}", renumbering_lock(vmid)
+        raise UsageError(f"a guest's ID must be {LEAST_ID} to {MAX_ID}", "run `clusterctl guest next-id`")
+    cluster, what, lock = host.cluster, f"its ID is being changed to {new}", renumbering_lock(vmid)
     async with host.occupy(vmid, what, caller), host.occupy(new, what, caller) as activity:
         storages = await host.read_storages()
         if await tree.find_guest(cluster, new) is None:
             await _claim(host, await host.require_own(vmid, even_if_held=True), new, storages)
         guest = await tree.require_guest(cluster, new)
         if not guest.text.startswith(lock) or guest.node != (await tree.require_node(cluster))["name"]:
-            raise Conflict(f"guest {new} exists already", "run `clusterctl guest next-id` to get a free number")
+            raise Conflict(f"VM {new} already exists", "run `clusterctl guest next-id` to get a free ID")
         names = _new_names(guest.text, vmid, new, storages)
         for old, to in names.items():
             if [await asyncio.to_thread(host.volumes.exists, volume) for volume in (old, to)] == [True, False]:
@@ -49,7 +49,7 @@ async def renumber(host: Host, caller: Caller, vmid: int, new: int) -> Answer:
         change = Change()
         change.write(guest.path, File(guest.text, guest.revision), text or "\n")
         await change.commit(cluster)
-        await host.announce(activity, f"had the number {vmid} until now")
+        await host.announce(activity, f"was renumbered; its old ID was {vmid}")
         return {}
 
 
@@ -57,25 +57,25 @@ async def _claim(host: Host, guest: Guest, new: int, storages: Storages) -> None
     """Check that a guest can be renumbered, then move and lock its file."""
     cluster, vmid = host.cluster, guest.vmid
     if host.running(vmid):
-        raise Conflict(f"guest {vmid} is running", f"first run `clusterctl guest shutdown {vmid}`")
+        raise Conflict(f"VM {vmid} is running", f"first run `clusterctl guest shutdown {vmid}`")
     await require_no_clones(host, guest, "renumbered")
     if new in await numbers.used_numbers(cluster):
-        raise Conflict(f"container {new} exists already", "run `clusterctl guest next-id` to get a free number")
+        raise Conflict(f"container {new} already exists", "run `clusterctl guest next-id` to get a free ID")
     marks = {place(vmid): place(new) for place in (*tree.MARKS, firewall_path)}
     files = await tree.read_files(cluster, [REPLICATION_JOBS, *marks, *marks.values()])
     if files[rule_path(vmid)].revision:
-        raise Conflict(f"guest {vmid} has placement rules", f"first run `clusterctl guest rule {vmid} --remove`")
+        raise Conflict(f"VM {vmid} has affinity rules", f"first run `clusterctl guest rule {vmid} --remove`")
     if job := next((job for job in jobs.read_jobs(files[REPLICATION_JOBS].text) if job.vmid == vmid), None):
         hint = f"first run `clusterctl guest replicate {vmid} {job.target} --remove`"
-        raise Conflict(f"guest {vmid} is copied to {job.target}", hint)
+        raise Conflict(f"VM {vmid} is replicated to {job.target}", hint)
     others = [one for one in await tree.read_guests(cluster, await tree.read_owners(cluster)) if one.vmid != vmid]
     for old, to in _new_names(guest.text, vmid, new, storages).items():
         if user := next((one for one in others if (old.storage.name, old.name) in list_volumes(one.text)), None):
             hint = f"remove it there first: clusterctl fs edit {user.path}"
-            raise Conflict(f"guest {user.vmid} also uses the volume {old}", hint)
+            raise Conflict(f"VM {user.vmid} also uses the volume {old}", hint)
         if await asyncio.to_thread(host.volumes.exists, to):
-            hint = f"check and remove {host.volumes.path(to)}, or choose another number"
-            raise Conflict(f"the volume {to} is left from an earlier guest {new}", hint)
+            hint = f"check and remove {host.volumes.path(to)}, or choose another ID"
+            raise Conflict(f"the volume {to} is left over from an earlier VM {new}", hint)
     change = Change()
     change.write(guest.path, File(guest.text or "\n", guest.revision), "")
     change.write(guest_path(guest.node, new), File(), renumbering_lock(vmid) + guest.text)

@@ -43,7 +43,7 @@ async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: 
 
     schedule: when the job runs. None keeps the schedule of an existing job, or else selects the default.
     """
-    async with host.occupy(vmid, f"its disks are being copied to {node}", caller, peer=node) as activity:
+    async with host.occupy(vmid, f"its disks are being replicated to {node}", caller, peer=node) as activity:
         guest, file = await host.require_own(vmid), await tree.read_file(host.cluster, REPLICATION_JOBS)
         known = [job.schedule for job in jobs.read_jobs(file.text) if (job.vmid, job.target) == (vmid, node)]
         schedule = schedule or next(iter(known), jobs.DEFAULT_SCHEDULE)
@@ -57,7 +57,7 @@ async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: 
                 await change.commit(host.cluster)
                 break
         if known != [schedule]:
-            await host.announce(activity, f"is copied to {node} from now on, with the schedule {schedule}")
+            await host.announce(activity, f"is replicated to {node} from now on, with the schedule {schedule}")
         return {"node": node, "every_s": every, "bytes": size}
 
 
@@ -74,16 +74,16 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
     )
     machine, local = await read_local_disks(host, guest, await host.read_storages())
     if target["local"]:
-        raise Conflict(f"guest {vmid} is on {node} itself", "choose another node")
+        raise Conflict(f"VM {vmid} is on {node} itself", "choose another node")
     if not local:
-        raise Conflict(f"guest {vmid} has no local disks", "other nodes can use its shared storage")
+        raise Conflict(f"VM {vmid} has no local disks", "other nodes can use its shared storage")
     await require_no_clones(host, guest, "replicated", only_local=True)  # `take` would separate it from them
     route = read_route((await tree.read_file(cluster, DATACENTER)).text, "replication")
     address = await channels.own_address(host, me, route.network)
     async with open_disks(host, machine, local) as instance:
         is_stopped = instance is not host.running(vmid)
         if instance.process.is_paused():
-            raise Conflict(f"guest {vmid} is paused")
+            raise Conflict(f"VM {vmid} is paused")
         if is_stopped:
             await track_unchanged(host, instance, vmid, local, target["id"])
         sizes, key = await read_sizes(instance, local), os.urandom(channels.KEY_BYTES)
@@ -140,13 +140,13 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
     assert caller.call is not None
     guest, copies = offer.guest, host.copies
     async with host.occupy(
-        guest.vmid, f"its disks are being copied from {guest.node}", caller, Rank.BACKGROUND
+        guest.vmid, f"its disks are being replicated from {guest.node}", caller, Rank.BACKGROUND
     ) as activity:
         await _require_owner(host, offer)
         storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
         local = storages.incoming_volumes(guest.vmid, machine.disks)
         if local.keys() != offer.sizes.keys():
-            raise Conflict("storage.cfg has changed meanwhile", "run the command again")
+            raise Conflict("storage.cfg has changed in the meantime", "run the command again")
         address = await channels.own_address(host, await tree.require_node(host.cluster), offer.route.network)
         sizes = {str(volume): offer.sizes[key] for key, volume in local.items()}
         await asyncio.to_thread(copies.discard_new, guest.vmid, local.values(), storages)
@@ -207,7 +207,7 @@ async def _require_owner(host: Host, offer: Offer) -> None:
     This keeps a former owner from overwriting this node's copy of the disks.
     """
     if (await tree.require_guest(host.cluster, offer.guest.vmid)).node != offer.guest.node:
-        raise Conflict(f"guest {offer.guest.vmid} no longer belongs to {offer.guest.node}")
+        raise Conflict(f"VM {offer.guest.vmid} no longer belongs to {offer.guest.node}")
 
 
 async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answer:
@@ -222,9 +222,9 @@ async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answ
 
 async def remove_copy(host: Host, caller: Caller, vmid: int) -> Answer:
     """Remove this node's copy of a guest's disks."""
-    async with host.occupy(vmid, "its copy is being removed", caller):
+    async with host.occupy(vmid, "its replica is being removed", caller):
         if host.paths.record(vmid, "arrival").exists():
-            raise Failed(f"guest {vmid} is being taken over with this copy")
+            raise Failed(f"VM {vmid} is being recovered from this replica")
         had_copy = host.copies.get(vmid) is not None
         await asyncio.to_thread(host.copies.remove, vmid, await host.read_storages())
     return {"changed": had_copy}

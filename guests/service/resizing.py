@@ -31,14 +31,14 @@ async def resize(host: Host, caller: Caller, vmid: int, key: str, size: int, rel
         machine = parse_machine(vmid, guest.text)
         disks = {one.key: one for one in machine.disks if DISK_KEY.fullmatch(one.key) and not one.read_only}
         if key not in disks or (volume := storages.volume(disks[key].volume)).owner != vmid:
-            raise NotFound(f"guest {vmid} has no disk {key[:20]} of its own; it has {', '.join(disks) or 'none'}")
+            raise NotFound(f"VM {vmid} has no disk {key[:20]} of its own; it has {', '.join(disks) or 'none'}")
         if instance and editing.volume_of(read_keys(instance.text).get(key, "")) != str(volume):
-            raise Conflict(f"{key} has changed since the guest's start", "restart the guest")
+            raise Conflict(f"{key} has changed since the VM was started", "shut the VM down and start it again")
         before = (instance and instance.sizes.get(key)) or await measure(host, volume)
         size += before * relative
         if not before <= size <= editing.MAX_SIZE:
             hint = f"to add to it, use a size such as +{editing.size_property(min(size, 1 << 40))}"
-            raise UsageError(f"{key} has {format_size(before)}, and a disk can only grow, up to 1 PiB", hint)
+            raise UsageError(f"{key} is {format_size(before)}, and a disk can only grow, up to 1 PiB", hint)
         if size > before:
             if instance is not None and volume.storage.kind == "dir":
                 kept = (await asyncio.to_thread(host.volumes.stat, volume)).st_size * (volume.format == "qcow2")
@@ -69,5 +69,5 @@ def _allow_size(vmid: int, instance: Instance, needed: int) -> None:
         if limit != "unlimited" and int(limit) < needed:
             resource.prlimit(instance.process.pid, resource.RLIMIT_FSIZE, (needed, needed))
     except PermissionError:
-        text = "clusterd-guests lacks CAP_SYS_RESOURCE, which it needs to enlarge a file of a running guest"
+        text = "clusterd-guests lacks CAP_SYS_RESOURCE, which it needs to enlarge the disk file of a running VM"
         raise Conflict(text, f"first run `clusterctl guest shutdown {vmid}`") from None

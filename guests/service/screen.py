@@ -19,7 +19,7 @@ from clusterd.auth.credentials import WEB_USER, peer_of
 from clusterd.client import AsyncClient, ClientError, Conflict, Denied, UsageError
 from clusterd.control import sockets
 from guests.cluster.calls import Call, Message
-from guests.cluster.console_socket import Request, socket_path
+from guests.cluster.console_socket import NAMES, Request, socket_path
 from guests.qemu.instance import Instance
 from guests.service.activity import Caller
 from guests.service.console import console
@@ -58,9 +58,9 @@ async def _answer(host: Host, daemon_socket: str, connection: socket.socket) -> 
             async with AsyncClient(daemon_socket, name="clusterd-guests", credential=request.credential) as user:
                 hello = await user.connect()
             if "write" not in hello.may:
-                raise Denied(f"only administrators can open a guest's {request.kind}")
+                raise Denied(f"only administrators can open a guest's {NAMES[request.kind]}")
             if (instance := host.running(request.vmid)) is None:
-                raise Conflict(f"guest {request.vmid} is not running", "this page connects when it starts")
+                raise Conflict(f"VM {request.vmid} is not running", "this page connects when it starts")
             account = f"{hello.user}@{'token' if request.credential.count(':') == 1 else 'pve'}"
             attached = {"node": hello.node_name, "run": f"{hello.node_name} {instance.since}"}
             browser = _Browser(host, connection, request, account, attached)
@@ -88,8 +88,8 @@ async def _receive_request(connection: socket.socket) -> Request:
 async def _hand_over(instance: Instance, vmid: int, browser: _Browser) -> None:
     """Give the connection to QEMU's VNC server. Raises Conflict if it has none, and Failed if QEMU does not answer."""
     if not await instance.execute("query-vnc-servers"):  # `add_client` would succeed, and then send nothing
-        hint = "check that `vga` is neither `none` nor a serial port, then stop and start the guest"
-        raise Conflict(f"guest {vmid} was started without a screen", hint)
+        hint = "check that `vga` is neither `none` nor a serial port, then stop and start the VM"
+        raise Conflict(f"VM {vmid} was started without a display", hint)
     await browser.send("attached")
     name = {"fdname": f"screen{browser.connection.fileno()}"}
     with suppress(ClientError):  # the connection ends, and the page asks again
@@ -118,7 +118,7 @@ class _Browser(Call):
         """Send the answer or output. Raises ClientError if the opening cannot be recorded."""
         if kind == "attached":
             request, account = self._request, self._account
-            text = f"the {request.kind} of guest {request.vmid} was opened (by {account} from {request.address})"
+            text = f"the {NAMES[request.kind]} of VM {request.vmid} was opened (by {account} from {request.address})"
             await self._host.cluster.write_log(text, tag="clusterd-guests", user=account)
         try:
             data = _line(self._attached) if kind == "attached" else fields.get("data", b"")

@@ -12,6 +12,7 @@ from functools import partial
 from clusterd.client import ClientError, ConfigRefused, Conflict, UsageError
 from clusterd.text import format_size
 from guests.cluster import tree
+from guests.cluster.failover import find_cached_disks
 from guests.cluster.overview import read_reports
 from guests.cluster.reports import GuestState
 from guests.config import editing
@@ -28,7 +29,6 @@ from guests.service.activity import Caller
 from guests.service.arrival import check_machine
 from guests.service.clones import require_no_clones
 from guests.service.drafts import Draft
-from guests.service.guarding import find_cached_disks
 from guests.service.host import Host
 from guests.service.power import Answer
 
@@ -97,11 +97,13 @@ async def apply_settings(draft: Draft, text: str, settings: Settings, files: Map
     if settings.keys() & {"boot", "bootdisk"} and (
         absent := [one for one in machine.boot if one not in read_keys(text)]
     ):
-        await draft.activity.warn(f"it cannot boot from {', '.join(absent)[:80]}: it has no such device")
+        await draft.activity.warn(f"the VM cannot boot from {', '.join(absent)[:80]}: it has no such device")
     try:
         await asyncio.to_thread(check_machine, host, machine, draft.storages)
     except ClientError as error:
-        await draft.activity.warn(f"it cannot start yet: {error.message}" + (f" ({error.hint})" if error.hint else ""))
+        await draft.activity.warn(
+            f"the VM cannot start yet: {error.message}" + (f" ({error.hint})" if error.hint else "")
+        )
     return text
 
 
@@ -112,7 +114,7 @@ def _asks_for_volume(key: str, value: str) -> bool:
 def _complete(draft: Draft, key: str, value: str, old: Mapping[str, str]) -> str:
     """Add what a user may omit from a value. Raises ValueError."""
     if key == "lock":
-        raise ValueError("only the programs that use a guest lock it")
+        raise ValueError("a lock can only be set by the program that works on the VM")
     if key in ("onboot", "protection", "template"):
         parse_flag(value)  # in a file, an invalid value counts as off
     if CARD_KEY.fullmatch(key) and not editing.address_of(value):
@@ -156,17 +158,17 @@ async def _check(draft: Draft, old: Mapping[str, str], changes: Settings, machin
             continue
         if volume.owner != vmid and (volume.owner or not ((disk := machine.disk(key)) and disk.read_only)):
             hint = f"copy it with {key}={volume.storage.name}:0,import-from={volume}"
-            raise ConfigRefused(f"{key}: the volume {volume} does not belong to guest {vmid}", hint)
+            raise ConfigRefused(f"{key}: the volume {volume} does not belong to VM {vmid}", hint)
         await asyncio.to_thread(host.volumes.activate, volume)
     if is_protected and (obstacles := find_cached_disks(machine, volumes)):
-        raise ConfigRefused(f"guest {vmid} is protected, so {'; '.join(obstacles)}")
+        raise ConfigRefused(f"VM {vmid} is an HA guest, so {'; '.join(obstacles)}")
     if is_set({"template": changes.get("template") or "0"}, "template") and (is_protected or host.running(vmid)):
-        word = "unprotect" if is_protected else "shutdown"
-        raise Conflict("a template cannot run or be protected", f"first run `clusterctl guest {word} {vmid}`")
+        words = "ha remove" if is_protected else "guest shutdown"
+        raise Conflict("a template cannot be running or be an HA guest", f"first run `clusterctl {words} {vmid}`")
     instance = host.running(vmid)
     for key in (key for key in changes if UNUSED_KEY.fullmatch(key) and key in old):
         if instance and f":{old[key].partition(':')[2]}" in instance.text:  # its storage may have been renamed
-            raise Conflict(f"{key}: the guest uses that volume until its next start", "shut it down first")
+            raise Conflict(f"{key}: the VM uses that volume until its next start", "shut it down first")
         await tree.require_released(host.cluster, vmid)
     await _check_standby(draft, machine, bool(is_protected))
 
@@ -177,12 +179,12 @@ async def _check_standby(draft: Draft, machine: Machine, is_protected: bool) -> 
     local, holders = draft.storages.local_volumes(machine.disks), await tree.read_holders(host.cluster, vmid)
     added = [key for key, volume in local.items() if str(volume) != volume_of(old.get(key, ""))]
     if added and is_protected and not holders:
-        text = f"guest {vmid} is protected, and {added[0]} would be neither on a shared storage nor replicated"
-        raise Conflict(text, f"choose a shared storage, or first run `clusterctl guest unprotect {vmid}`")
+        text = f"VM {vmid} is an HA guest, and {added[0]} would be neither on shared storage nor replicated"
+        raise Conflict(text, f"choose shared storage, or first run `clusterctl ha remove {vmid}`")
     if holders and host.running(vmid):
         with suppress(ConfigRefused):
             if local != draft.storages.local_volumes(parse_machine(vmid, draft.guest.text).disks):
-                await draft.activity.warn("its replication stops until the guest is shut down and started")
+                await draft.activity.warn("replication stops until the VM is shut down and started")
 
 
 async def _create_volume(draft: Draft, key: str, value: str, file_size: int | None) -> str:
@@ -222,7 +224,7 @@ async def _find_source(draft: Draft, name: str) -> Volume:
     volume, reports = draft.storages.importable(name), (await read_reports(draft.host.cluster)).values()
     if any(one.guests.get(volume.owner, GuestState()).state != "stopped" for one in reports):
         hint = f"shut it down, or import from a copy: clusterctl guest clone {volume.owner}"
-        raise Conflict(f"{volume} cannot be imported while guest {volume.owner} is running", hint)
+        raise Conflict(f"{volume} cannot be imported while VM {volume.owner} is running", hint)
     return volume
 
 

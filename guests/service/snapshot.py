@@ -55,11 +55,13 @@ async def frozen(activity: Activity, instance: Instance, *, wanted: bool = True)
         try:
             is_frozen = has_agent and await asyncio.to_thread(quiescing.freeze, instance.folder)
             if has_agent and not is_frozen:
-                await activity.warn("its agent has not frozen the file systems: the copy is like one after a power cut")
+                await activity.warn(
+                    "the guest agent did not freeze the file systems: the copy is only crash-consistent"
+                )
             yield is_frozen
         finally:
             if not await asyncio.to_thread(quiescing.release, instance.folder):
-                await activity.warn("the guest has not confirmed that it continues; this is tried again")
+                await activity.warn("the VM has not confirmed that it has resumed; clusterd will retry")
 
 
 async def measure(host: Host, volume: Volume) -> int:
@@ -113,7 +115,7 @@ async def _keep_room(host: Host, sender: Sender, files: list[Volume]) -> None:
             with suppress(ClientError, OSError):  # the copy fails by itself
                 if await asyncio.to_thread(host.volumes.free_space, volume) < _SPARE:
                     text = f"storage {volume.storage.name} is almost full: a copy must leave {format_size(_SPARE)} free"
-                    sender.fail(Failed(text, "make room there, such as in its folder `dump`, or choose another one"))
+                    sender.fail(Failed(text, "free up space there, such as in `dump`, or choose another storage"))
                     return
         await asyncio.sleep(_SPARE_INTERVAL)
 

@@ -170,7 +170,7 @@ class Supervisor:
         """Return True while Proxmox VE manages the guests."""
         reason = await find_other_manager(self._host.cluster)
         if reason and reason != self._other_manager:
-            self._host.log.warning(f"standing back: {reason}")
+            self._host.log.warning(f"not managing guests: {reason}")
         self._other_manager = reason
         return bool(reason)
 
@@ -211,7 +211,8 @@ class Supervisor:
             error, pause = as_client_error(cause), 1.0
             passes = subject == "status" or isinstance(error, Aborted | NoQuorum | NoDaemon) or "busy" in error.details
             if not (passes or await relaxing.is_host_shutting_down(self._host)):
-                text = f"guest {vmid}: {'start' if subject == 'run' else subject} failed: {error.message}"
+                task = "start" if subject == "run" else subject.replace("copy", "replication")
+                text = f"VM {vmid}: {task} failed: {error.message}"
                 self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint, code="guest_task_failed"))
                 pause = _RETRY
         finally:
@@ -237,16 +238,16 @@ class Supervisor:
             if instance.ended.is_set():
                 del host.instances[vmid]
                 if not instance.powered_off:
-                    text = f"guest {vmid} is down: its QEMU has crashed or was killed"
+                    text = f"VM {vmid} is down: its QEMU process has crashed or was killed"
                     host.set_trouble(
                         vmid, "run", Trouble("error", text, f"clusterctl guest log {vmid}", code="guest_crashed")
                     )
                 elif instance.status == "running" and vmid not in host.activities:
-                    host.note(vmid, "has switched itself off")
+                    host.note(vmid, "has powered itself off")
 
     def _report_held(self, view: _View) -> None:
         own = sorted(vmid for vmid in view.held if view.owners.get(vmid) == view.me)
-        text = f"restored guests on {view.me} are held, and do not start by themselves: {join_first(own)}"
+        text = f"restored guests on {view.me} are on hold, and do not start automatically: {join_first(own)}"
         fix = "If the original cluster is off: clusterctl guest release"
         for vmid in own:  # one problem for all of them
             self._host.set_trouble(
@@ -276,7 +277,7 @@ class Supervisor:
         for vmid in self._host.copies.times().keys() - kept:
             wanted.add((vmid, "stray copy"))
             if time.time() - self._host.copies.times().get(vmid, 0) > 60:  # a new job follows its first copy
-                text = f"{view.me} has a copy of guest {vmid} that no job updates"
+                text = f"{view.me} has a replica of VM {vmid} that no replication job updates"
                 fix = f"clusterctl guest replicate {vmid} {view.me} --remove"
                 self._host.set_trouble(vmid, "stray copy", Trouble("warning", text, fix, code="guest_stray_copy"))
         for vmid, subject in self._host.troubles.keys() - wanted:
@@ -290,8 +291,8 @@ class Supervisor:
         for vmid in host.instances:
             left = duties.time_to_stop(view.owners.get(vmid), others, self._missing_since.get(vmid, now)) - now
             limit = duties.MISSING_FILE_TIMEOUT
-            text = f"guest {vmid} runs on {view.me} without a file, and is stopped after {limit:g} s"
-            trouble = Trouble("warning", text, "Restore its file", code="guest_without_file")
+            text = f"VM {vmid} runs on {view.me} without a configuration file, and will be stopped after {limit:g} s"
+            trouble = Trouble("warning", text, "Restore its configuration file", code="guest_without_file")
             host.set_trouble(vmid, "file", trouble if vmid in missing else None)
             if (activity := host.activities.get(vmid)) is not None and view.owners.get(vmid) in others:
                 if activity.state != "arriving" or not host.paths.record(vmid, arrival.KIND).exists():
@@ -313,7 +314,7 @@ class Supervisor:
             patience = instance.patience if (instance := host.running(vmid)) else None
             duty = duties.find_duty(protection, view.status["node"]["id"], patience, host.planned)
             if duty is Duty.REFUSE:
-                text = f"guest {vmid} was moved by hand, so it is not restarted automatically"
+                text = f"the file of VM {vmid} was moved by hand, so the VM is not restarted automatically"
                 host.set_trouble(
                     vmid, "run", Trouble("warning", text, f"clusterctl guest start {vmid}", code="guest_moved_by_hand")
                 )
@@ -341,7 +342,7 @@ class Supervisor:
         try:
             await renew_guard(self._host)
         except ClientError as error:
-            self._host.log.warning(f"the guard was not replaced, and keeps running: {error.message}")
+            self._host.log.warning(f"the fencer was not replaced; the old one keeps running: {error.message}")
 
     async def _start_again(self, vmid: int) -> None:
         host, now = self._host, time.monotonic()
@@ -357,13 +358,13 @@ class Supervisor:
                 return
             starts = self._restarts.setdefault(vmid, deque(maxlen=duties.MAX_RESTARTS))
             if not duties.may_restart(starts, now):
-                text = f"it has ended {duties.MAX_RESTARTS} times within {duties.RESTART_WINDOW / 60:g} minutes"
+                text = f"the VM has exited {duties.MAX_RESTARTS} times within {duties.RESTART_WINDOW / 60:g} minutes"
                 raise Conflict(text, f"clusterctl guest log {vmid}")
-            await start_guest(host, activity, "is protected and was started again")
+            await start_guest(host, activity, "is an HA guest and was restarted")
             starts.append(now)
 
     async def _guard(self, vmid: int) -> None:
-        async with self._host.occupy(vmid, "it is being protected"):
+        async with self._host.occupy(vmid, "its fencing is being set up"):
             instance, protection = self._host.running(vmid), await tree.read_protection(self._host.cluster, vmid)
             if instance is not None and protection is not None:
                 await start_guard(self._host)
@@ -396,10 +397,10 @@ class Supervisor:
             elif (copy := host.copies.get(vmid)) is not None:
                 made = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.time))
                 age = f"{max(0, time.time() - copy.time) / 60:.0f} min old"
-                text = f"guest {vmid} is down with {owner}; {view.me} has a copy of its disks from {made}, {age}"
-                fix = (
-                    f"To use it and lose all later changes: clusterctl guest take {vmid} --from {owner} --to {view.me}"
-                )
+                text = f"VM {vmid} is down because its node, {owner}, is offline; "
+                text += f"{view.me} has a replica from {made}, {age}"
+                command = f"clusterctl guest recover {vmid} --from {owner} --to {view.me}"
+                fix = f"To use the replica and lose all later changes: {command}"
                 host.set_trouble(vmid, "restart", Trouble("error", text, fix, code="guest_down_with_copy"))
 
     def _copy_disks(self, view: _View) -> None:
@@ -427,7 +428,7 @@ class Supervisor:
                 self._begin(job.vmid, subject, partial(self._copy, job), pause=min(every / 2, 2.0), is_copy=True)
 
     async def _copy(self, job: Job) -> None:
-        what = f"its disks are being copied to {job.target}"
+        what = f"its disks are being replicated to {job.target}"
         async with self._host.occupy(job.vmid, what, rank=Rank.BACKGROUND, peer=job.target) as activity:
             await copy_disks(self._host, activity, job.target)
 
@@ -453,14 +454,14 @@ def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
     report: the target node's report.
     """
     text, command = (
-        f"guest {job.vmid} is not copied to {job.target}",
+        f"VM {job.vmid} is not replicated to {job.target}",
         f"clusterctl guest replicate {job.vmid} {job.target}",
     )
     if report is None:
         return Trouble(
             "warning",
-            f"{text}: that node does not report",
-            f"Start clusterd-guests on {job.target}. If that node is lost for good: {command} --remove",
+            f"{text}: clusterd-guests is not responding there",
+            f"Start clusterd-guests on {job.target}. If that node is permanently lost: {command} --remove",
             code="guest_copy_target_silent",
         )
     if job.every is None:
@@ -472,7 +473,7 @@ def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
         )
     if time.time() > report.copies.get(job.vmid, math.inf) + 3 * job.every + 60:
         return Trouble(
-            "warning", f"{text} in time: its copy is older than three intervals", command, code="guest_copy_late"
+            "warning", f"{text} in time: its replica is older than three intervals", command, code="guest_copy_late"
         )
     return None
 

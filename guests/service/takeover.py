@@ -50,21 +50,23 @@ async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tupl
 
     confirmed: None to run only the checks. To take the guest, pass the `confirm` value that such a check returned.
     """
-    async with host.occupy(vmid, f"it is being taken from {node}", caller) as activity:
+    async with host.occupy(vmid, f"it is being recovered from {node}", caller) as activity:
         orphan = await _examine(host, vmid)
         guest, copy = orphan.guest, orphan.copy
         if guest.node != node:
-            raise Conflict(f"guest {vmid} belongs to {guest.node}, not to {node}")
+            raise Conflict(f"VM {vmid} belongs to {guest.node}, not to {node}")
         if 0 < orphan.wait < math.inf:
-            text = f"guest {vmid} is protected, and {node} may still run it for {math.ceil(orphan.wait)} s"
-            sooner = f"if {node} is switched off, `clusterctl fs rm {protection_path(vmid)}` ends the protection"
+            text = (
+                f"VM {vmid} is an HA guest, and {node} may still be running it for another {math.ceil(orphan.wait)} s"
+            )
+            sooner = f"if {node} is powered off, `clusterctl fs rm {protection_path(vmid)}` turns HA off for the VM"
             raise Conflict(text, f"wait until then; {sooner}")
         confirm = guest.revision, copy.generation if copy else ""
         if confirmed is not None:
             if confirmed != confirm:
-                raise Conflict(f"guest {vmid} or its copy has changed meanwhile", "run the command again")
+                raise Conflict(f"VM {vmid} or its replica has changed in the meantime", "run the command again")
             await _move_here(host, activity, orphan)
-            await host.announce(activity, f"was taken from {node}{', with a copy of its disks' if copy else ''}")
+            await host.announce(activity, f"was recovered from {node}{', using its replica' if copy else ''}")
         shared = [one for one in orphan.storages.volumes(orphan.machine.disks).values() if one.storage.shared]
         return {
             "confirm": confirm,
@@ -79,14 +81,14 @@ async def take(host: Host, caller: Caller, vmid: int, node: str, confirmed: tupl
 
 async def restart_here(host: Host, vmid: int) -> None:
     """Take over and start a protected guest, if its old node is certain to have killed it. Raises ClientError."""
-    async with host.occupy(vmid, "it is being restarted after the loss of its node") as activity:
+    async with host.occupy(vmid, "it is failing over from an offline node") as activity:
         orphan = await _examine(host, vmid)
         if orphan.wait or orphan.local:
             return
         _reserve_memory(host, orphan.machine)
         await start_guard(host)
         await _move_here(host, activity, orphan)
-        await start_guest(host, activity, f"lost its node {orphan.guest.node} and was restarted")
+        await start_guest(host, activity, f"failed over from {orphan.guest.node} and was restarted")
 
 
 def _reserve_memory(host: Host, machine: Machine) -> None:
@@ -124,8 +126,8 @@ async def _examine(host: Host, vmid: int) -> _Orphan:
         copy = None
     for key, volume in local.items():
         if copy is None or str(volume) not in copy.sizes or copy.identity != machine.smbios.get("uuid", ""):
-            hint = f"to take it without that disk, remove its line: clusterctl fs edit {guest.path}"
-            text = f"{key}: the volume {volume} is only on {guest.node}, and {me} has no copy of it"
+            hint = f"to recover the VM without that disk, remove its line: clusterctl fs edit {guest.path}"
+            text = f"{key}: the volume {volume} is only on {guest.node}, and {me} has no replica of it"
             raise Failed(text, hint if copy and str(volume) not in copy.sizes else "")
     return _Orphan(guest, machine, storages, local, copy, protection, wait)
 

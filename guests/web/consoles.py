@@ -27,7 +27,7 @@ from clusterd.web.requests import address_of
 from clusterd.web.terminal import relay
 from clusterd.web.terminal.session import MAX_KEYS
 from guests.cluster import console_socket, tree
-from guests.cluster.console_socket import Kind
+from guests.cluster.console_socket import NAMES, Kind
 from guests.cluster.problems import START_HINT
 
 _PIECE = 64 << 10
@@ -38,7 +38,13 @@ _RATE = 16 << 20
 async def load_page(kind: Kind, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
     await _require_administrator(cluster, kind)
     guest = await tree.require_guest(cluster, request.path_params["vmid"], linearizable=False)
-    return {"kind": kind, "vmid": guest.vmid, "name": guest.keys.get("name", "")[:128], **asset_variables()}
+    return {
+        "kind": kind,
+        "label": NAMES[kind],
+        "vmid": guest.vmid,
+        "name": guest.keys.get("name", "")[:128],
+        **asset_variables(),
+    }
 
 
 async def open_console(kind: Kind, callers: Callers, browser: WebSocket) -> None:
@@ -56,7 +62,7 @@ async def open_console(kind: Kind, callers: Callers, browser: WebSocket) -> None
 
 async def _require_administrator(cluster: AsyncClient, kind: Kind) -> None:
     if "write" not in (await cluster.connect()).may:
-        raise Denied(f"only administrators can open a guest's {kind}", "log in as a user with the role admin")
+        raise Denied(f"only administrators can open a guest's {NAMES[kind]}", "log in as a user with the role admin")
 
 
 async def _relay(kind: Kind, callers: Callers, browser: WebSocket) -> None:
@@ -71,7 +77,7 @@ async def _relay(kind: Kind, callers: Callers, browser: WebSocket) -> None:
 
     async def record() -> None:  # the other node sees only this node's address
         async with callers.client_for(browser) as cluster:
-            await cluster.write_log(f"the {kind} of guest {vmid} was requested from {address}")
+            await cluster.write_log(f"the {NAMES[kind]} of VM {vmid} was requested from {address}")
 
     if node["local"]:
         request = console_socket.Request(credential=credential, address=address, vmid=vmid, kind=kind)
@@ -83,7 +89,7 @@ async def _relay(kind: Kind, callers: Callers, browser: WebSocket) -> None:
 
 async def _open_here(browser: WebSocket, node: Node, path: str, request: console_socket.Request) -> None:
     """Connect the browser to a guest on this node. Raises Failed."""
-    absent = Failed(f"clusterd-guests does not answer on {node['name']}", f"on {node['name']}, run `{START_HINT}`")
+    absent = Failed(f"clusterd-guests is not responding on {node['name']}", f"on {node['name']}, run `{START_HINT}`")
     try:
         reader, writer = await asyncio.open_unix_connection(sock=sockets.connect(path, 0))
     except OSError:

@@ -35,11 +35,11 @@ def _about_guest(describe: Describe) -> Callable[[Request, AsyncClient, Status],
         overview, wanted = await read_overview(cluster), request.query_params.get("ID", "")
         row = next((row for row in overview.guests if str(row["id"]) == wanted), None)
         if row is None:
-            raise NotFound(f"there is no guest {wanted[:20]}", "choose one on the page Guests")
+            raise NotFound(f"there is no guest {wanted[:20]}", "choose one on the Guests page")
         dialog = describe(row, overview)
         return replace(
             dialog,
-            title=f"{dialog.title} {row['id']} ({row['name']})",
+            title=f"VM {row['id']} ({row['name']}): {dialog.title}",
             fields=(_fixed("ID", wanted), *dialog.fields),
             back=dialog.back or f"/guests/{wanted}",
         )
@@ -69,70 +69,81 @@ def _node_field(name: str, label: str, overview: Overview, without: str = "", pr
 
 def _holder(row: GuestRow) -> str:
     """Return the node with the newest copy of a guest's disks, or ""."""
-    return max(row["copies"], key=lambda copy: copy["time"] or 0)["node"] if row["copies"] else ""
+    return max(row["replicas"], key=lambda copy: copy["time"] or 0)["node"] if row["replicas"] else ""
 
 
-def _simple(word: str, title: str, text: str, _: GuestRow, __: Overview, **options: bool) -> Dialog:
-    return Dialog(f"guest {word}", title, text, (), title, "", previews=False, **options)  # type: ignore[arg-type]
+def _simple(command: str, title: str, text: str, _: GuestRow, __: Overview, **options: bool) -> Dialog:
+    return Dialog(command, title, text, (), title, "", previews=False, **options)  # type: ignore[arg-type]
 
 
 _ROUTE = (
-    Field("--network", "Network", "Such as 10.1.2.0/24. The default is on the page Options.", further=True),
-    Field("--max-pause", "Longest pause in seconds", "By default 2.", further=True),
+    Field("--network", "Network", "Such as 10.1.2.0/24. The default is set on the Options page.", further=True),
+    Field("--max-pause", "Longest pause in seconds", "Default: 2.", further=True),
 )
 
 
 def _migrate(row: GuestRow, overview: Overview) -> Dialog:
     is_running = row["state"] != "stopped"
-    text = "It keeps running, except for a short pause. " if is_running else ""
+    text = "The VM keeps running, except for a short pause. " if is_running else ""
     target = _node_field("NODE", "To", overview, row["node"], _holder(row))
-    online = (Field("--online", "Move it while it runs", type="checkbox", value="yes", required=True),) * is_running
-    text += f"Its local disks are copied. If anything fails, it stays on {row['node']}."
-    return Dialog("guest migrate", "Move", text, (target, *online, *_ROUTE), "Move", "", unlimited=True)
+    online = (
+        Field("--online", "Migrate it while it runs (live migration)", type="checkbox", value="yes", required=True),
+    ) * is_running
+    text += f"Local disks are copied too. If anything fails, the VM stays on {row['node']}."
+    return Dialog("guest migrate", "Migrate", text, (target, *online, *_ROUTE), "Migrate", "", unlimited=True)
 
 
 def _take(row: GuestRow, overview: Overview) -> Dialog:
-    copies = [f"{copy['node']} has a copy from {plain_time(copy['time'])}." for copy in row["copies"] if copy["time"]]
-    use_copy = Field("--use-copy", "Use the copy, and lose all changes since it was made", type="checkbox")
+    copies = [
+        f"{copy['node']} has a replica from {plain_time(copy['time'])}." for copy in row["replicas"] if copy["time"]
+    ]
+    use_copy = Field("--use-replica", "Use the replica, and lose all changes that are newer than it", type="checkbox")
     return Dialog(
-        command="guest take",
-        title="Take",
-        text=f"Another node becomes its owner. If {row['node']} is only cut off, the guest still runs there.",
+        command="guest recover",
+        title="Recover",
+        text=f"The VM is assigned to another node. If {row['node']} only lost its network, the VM still runs there.",
         facts=tuple(copies),
         fields=(
             _fixed("--from", row["node"]),
             _node_field("--to", "To", overview, row["node"], _holder(row)),
-            *([use_copy] if row["copies"] else []),
+            *([use_copy] if row["replicas"] else []),
         ),
-        promise=f"I have made sure that {row['node']} is switched off",
-        button="Take",
+        promise=f"I have made sure that {row['node']} is powered off",
+        button="Recover",
         back="",
         dangerous=True,
     )
 
 
 def _protect(row: GuestRow, _: Overview) -> Dialog:
-    text = "If its node fails, another node restarts it. Without quorum, it is killed after its patience."
-    patience = Field("--patience", "Patience in seconds", type="number", value=str(row["patience_s"] or 10))
-    return Dialog("guest protect", "Protect", text, (patience,), "Protect", "")
+    text = "If the VM's node fails, another node restarts the VM. This needs shared storage."
+    facts = ["The VM is stopped if its node has no quorum for the grace period."]
+    if row["replicas"]:
+        facts.insert(0, "This VM has only a replica on other nodes, so it is not restarted automatically. Use Recover.")
+    patience = Field("--grace-period", "Grace period in seconds", type="number", value=str(row["grace_period_s"] or 10))
+    return Dialog("ha add", "Add to HA", text, (patience,), "Add to HA", "", facts=tuple(facts))
 
 
 def _replicate(row: GuestRow, overview: Overview) -> Dialog:
     target = _node_field("NODE", "To", overview, row["node"], _holder(row))
     usable = [choice for choice in target.choices if not choice.problem]
-    absent = {copy["node"] for copy in row["copies"]} - {choice.value for choice in usable}  # its job can be removed
+    absent = {copy["node"] for copy in row["replicas"]} - {choice.value for choice in usable}  # its job can be removed
     fields = (
-        replace(target, choices=(*usable, *(Choice(name, name, "does not report") for name in sorted(absent)))),
-        Field("--every", "Interval", "Such as 30s, 15m, 2h or 1d. By default 15m."),
-        *([Field("--remove", "Instead, remove the job and the copy", type="checkbox")] if row["copies"] else []),
+        replace(target, choices=(*usable, *(Choice(name, name, "unavailable") for name in sorted(absent)))),
+        Field("--every", "Interval", "Such as 30s, 15m, 2h or 1d. Default: 15m."),
+        *(
+            [Field("--remove", "Remove the replication job and the replica instead", type="checkbox")]
+            if row["replicas"]
+            else []
+        ),
     )
-    text = "Another node keeps a copy of its local disks. After the first time, only changed blocks are sent."
+    text = "Another node keeps a replica of the VM's local disks. After the first run, only changed blocks are sent."
     return Dialog("guest replicate", "Replicate", text, fields, "Apply", "", previews=False, unlimited=True)
 
 
 def _destroy(row: GuestRow, overview: Overview) -> Dialog:
-    text = "Its file, its disks and their copies are removed. That cannot be undone."
-    dialog = _simple("destroy", "Destroy", text, row, overview, dangerous=True)
+    text = "This removes the VM's configuration, disks and replicas. It cannot be undone."
+    dialog = _simple("guest destroy", "Destroy", text, row, overview, dangerous=True)
     return replace(dialog, back="/guests", promise="I no longer need its data")
 
 
@@ -140,21 +151,21 @@ async def _create(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
     try:
         free = f"Leave it empty for the next free one, now {await numbers.next_number(cluster, reserve=False)}."
     except ClientError as error:
-        free = f"None can be proposed: {error.message}."
+        free = f"No free ID was found: {error.message}."
     return Dialog(
         command="guest create",
-        title="Create a guest",
-        text="It has a screen and a serial console. To fill its disk from an image, use `--import` on a terminal.",
+        title="Create a VM",
+        text="The VM gets a console and a serial console. To import a disk image, use `--import` on the command line.",
         fields=(
             Field("--name", "Name"),
             _node_field("--on", "Node", await read_overview(cluster), prefer=status["node"]["name"]),
             Field("--memory", "Memory in MiB", type="number", value="2048"),
-            Field("--cores", "Processors", type="number", value="1"),
+            Field("--cores", "vCPUs", type="number", value="1"),
             Field("--disk", "Disk", "The storage and the size in GiB.", value="local:32"),
-            Field("--cdrom", "CD", "Such as local:iso/debian.iso."),
+            Field("--cdrom", "ISO image", "Such as local:iso/debian.iso."),
             Field("--net", "Bridge", "Such as vmbr0. Leave it empty for no network."),
             Field("--onboot", "Start it whenever its node boots", type="checkbox"),
-            Field("ID", "Number", free, type="number"),
+            Field("ID", "VM ID", free, type="number"),
         ),
         button="Create",
         back="/guests",
@@ -166,34 +177,50 @@ async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
     overview = await read_overview(cluster)
     counts = {name: sum(row["node"] == name for row in overview.guests) for name in sorted(overview.reports)}
     choices = tuple(Choice(name, name, plural(count, "guest")) for name, count in counts.items())
-    text = "All its guests move to the other nodes, for example before maintenance. Running guests keep running."
+    text = "This migrates all of the node's guests to other nodes. Running VMs keep running (live migration)."
     node = Field("NODE", "Node", choices=choices, required=True)
     return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests", unlimited=True)
 
 
 async def _suspend(_: Request, __: AsyncClient, ___: Status) -> Dialog:
-    text = "Protected guests run on without quorum, such as while a switch reboots. None is restarted automatically."
-    length = Field("--for", "For", "Such as 30m or 2h; at most 1d.", value="30m", required=True)
-    facts = ("The guests of a node that fails meanwhile stay down until after that time.", f"{OTHER_FENCING}.")
-    return Dialog(
-        "maintenance on", "Begin maintenance", text, (length,), "Begin", "/guests", previews=False, facts=facts
-    )
+    text = "This affects the whole cluster. HA guests keep running without quorum, and none is restarted automatically."
+    length = Field("--for", "Duration", "Such as 30m or 2h; at most 1d.", value="30m", required=True)
+    facts = ("If a node fails during the pause, its guests stay down until the pause is over.", f"{OTHER_FENCING}.")
+    return Dialog("ha pause", "Pause HA", text, (length,), "Pause HA", "/guests", previews=False, facts=facts)
 
 
 async def _resume(_: Request, __: AsyncClient, ___: Status) -> Dialog:
-    text = "Protected guests are fenced and restarted again."
-    return Dialog("maintenance off", "End maintenance", text, (), "End", "/guests", previews=False)
+    text = "HA guests are fenced again when their node loses quorum, and restarted when it fails."
+    return Dialog("ha resume", "Resume HA", text, (), "Resume HA", "/guests", previews=False)
 
 
 _ABOUT_GUEST: dict[str, Describe] = {
-    "start": partial(_simple, "start", "Start", "It starts on the node that owns it."),
-    "shutdown": partial(_simple, "shutdown", "Shut down", "This presses its power button.", needs_quorum=False),
-    "stop": partial(_simple, "stop", "Stop", "This is like pulling the plug.", dangerous=True, needs_quorum=False),
-    "reset": partial(_simple, "reset", "Reset", "It loses what it has not saved.", dangerous=True, needs_quorum=False),
+    "start": partial(_simple, "guest start", "Start", "The VM starts on the node that owns it."),
+    "shutdown": partial(
+        _simple, "guest shutdown", "Shut down", "This asks the VM to shut down cleanly.", needs_quorum=False
+    ),
+    "stop": partial(
+        _simple,
+        "guest stop",
+        "Stop",
+        "This powers the VM off at once. Unsaved data is lost.",
+        dangerous=True,
+        needs_quorum=False,
+    ),
+    "reset": partial(
+        _simple,
+        "guest reset",
+        "Reset",
+        "This resets the VM at once. Unsaved data is lost.",
+        dangerous=True,
+        needs_quorum=False,
+    ),
     "migrate": _migrate,
     "take": _take,
     "protect": _protect,
-    "unprotect": partial(_simple, "unprotect", "Unprotect", "It then runs without quorum, and is not restarted."),
+    "unprotect": partial(
+        _simple, "ha remove", "Remove from HA", "The VM is no longer fenced or restarted automatically."
+    ),
     "replicate": _replicate,
     "destroy": _destroy,
 }

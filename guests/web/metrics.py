@@ -12,16 +12,16 @@ async def guest_metrics(cluster: AsyncClient) -> list[Metric]:
     if not await read_reports(cluster):
         return []
     info = gauge("clusterd_guest_info", "A guest, its node and its state. The value is always 1.")
-    running = gauge("clusterd_guest_running", "1 if the guest runs, also while it moves. Missing if that is unknown.")
-    protected = gauge("clusterd_guest_protected", "1 if the guest is restarted after the loss of its node.")
-    copied = gauge("clusterd_guest_copy_timestamp_seconds", "The moment that a copy of the guest's local disks shows.")
-    interval = gauge("clusterd_guest_copy_interval_seconds", "The planned time between two copies.")
+    running = gauge("clusterd_guest_running", "1 if the guest is running, even while it migrates. Absent if unknown.")
+    protected = gauge("clusterd_guest_protected", "1 if the guest is an HA guest.")
+    copied = gauge("clusterd_guest_copy_timestamp_seconds", "The time of the data in the guest's replica.")
+    interval = gauge("clusterd_guest_copy_interval_seconds", "The guest's replication interval.")
     for row in (await read_overview(cluster)).guests:
         vmid, state = row["id"], row["state"]
         info.add(1, guest=vmid, name=row["name"], node=row["node"], state=state or "unknown")
         running.add(None if state is None else state in ("running", "moving") and bool(row["since"]), guest=vmid)
-        protected.add(row["patience_s"] is not None, guest=vmid)
-        for copy in row["copies"]:
+        protected.add(row["grace_period_s"] is not None, guest=vmid)
+        for copy in row["replicas"]:
             copied.add(copy["time"], guest=vmid, target=copy["node"])
             interval.add(copy["every_s"], guest=vmid, target=copy["node"])
     return [info, running, protected, copied, interval]

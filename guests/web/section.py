@@ -13,7 +13,7 @@ from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.web.sections import Section
 from guests.cluster import tree
-from guests.cluster.console_socket import Kind
+from guests.cluster.console_socket import NAMES, Kind
 from guests.cluster.orphans import read_takers
 from guests.cluster.overview import (
     GuestRow,
@@ -40,7 +40,7 @@ def select_guests(rows: Iterable[GuestRow], find: str, sort: str) -> list[GuestR
     """Return the guests that match every word of `find`, in the order `sort`, which a leading `-` reverses."""
 
     def matches(row: GuestRow) -> bool:
-        text = " ".join((str(row["id"]), row["name"], row["node"], row["state"] or "", *row["addresses"])).casefold()
+        text = " ".join((str(row["id"]), row["name"], row["node"], describe_state(row), *row["addresses"])).casefold()
         return all(word in text for word in find.casefold().split())
 
     return sorted(filter(matches, rows), key=_ORDERS.get(sort.lstrip("-"), _ORDERS["id"]), reverse=sort[:1] == "-")
@@ -79,7 +79,7 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
     return {
         "guest": {**row, "words": describe_state(row)},
         "hardware": describe_hardware(guest, row),
-        "consoles": consoles_of(guest),
+        "consoles": {kind: NAMES[kind] for kind in consoles_of(guest)},
         "file": guest.path,
         "is_orphan": is_orphan,
         "takers": await read_takers(cluster, guest) if is_orphan else [],

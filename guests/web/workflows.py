@@ -125,9 +125,9 @@ async def _take(job: Job, session: Session) -> Result:
 
     async def confirm(takeover: move.Takeover) -> None:
         """Require the checkbox for a copy. The user has already confirmed that the node is off."""
-        if takeover.copy_time and not job.has("--use-copy"):
-            text = f"only a copy that is {format_age(time.time() - takeover.copy_time)} old is available"
-            raise UsageError(f"{text}; nothing was changed", 'select "Use the copy" to confirm')
+        if takeover.copy_time and not job.has("--use-replica"):
+            text = f"only a replica is available, and it is {format_age(time.time() - takeover.copy_time)} old"
+            raise UsageError(f"{text}; nothing was changed", 'select "Use the replica" to confirm')
         notes.append(summaries.describe_takeover(takeover, f"clusterctl guest start {vmid}"))
 
     result = await move.take(session, vmid, job.text("--from"), job.text("--to"), confirm, dry_run=job.dry_run)
@@ -135,7 +135,7 @@ async def _take(job: Job, session: Session) -> Result:
 
 
 async def _protect(job: Job, session: Session) -> Result:
-    patience = job.optional_number("--patience", 1, MAX_PATIENCE) or DEFAULT_PATIENCE
+    patience = job.optional_number("--grace-period", 1, MAX_PATIENCE) or DEFAULT_PATIENCE
     guest = await session.read_guest(_read_id(job))
     result = await standby.protect(session, guest, patience, dry_run=job.dry_run)
     return _summarize(job, result, *summaries.describe_protection(result, guest.node))
@@ -167,11 +167,11 @@ WORKFLOWS: dict[str, Callable[[Job], Result]] = {
     "guest reset": partial(_run, partial(_switch, "reset")),
     "guest migrate": partial(_run, _migrate),
     "guest drain": partial(_run, _drain),
-    "guest take": partial(_run, _take),
-    "guest protect": partial(_run, _protect),
-    "guest unprotect": partial(_run, _unprotect),
+    "guest recover": partial(_run, _take),
+    "ha add": partial(_run, _protect),
+    "ha remove": partial(_run, _unprotect),
     "guest replicate": partial(_run, _replicate),
-    "maintenance on": partial(_run, _suspend),
-    "maintenance off": partial(_run, _resume),
+    "ha pause": partial(_run, _suspend),
+    "ha resume": partial(_run, _resume),
 }
 """The words of a command -> the function that does the same for a page."""

@@ -97,7 +97,9 @@ class FakeDaemon:
             {"id": self.id, "name": self.name, "pid": self.pid},
             {"standalone": self.standalone, "joining": self.joining},
         )
-        return {"node": node, "cluster": cluster, "quorum": self.read_quorum(), "nodes": self._list_nodes()}
+        may_fail = {"nodes": sorted(self.members) if len(self.members) == 3 else []}
+        nodes = self._list_nodes()
+        return {"node": node, "cluster": cluster, "quorum": self.read_quorum(), "nodes": nodes, "may_fail": may_fail}
 
     def _list_nodes(self) -> Any:
         return [

@@ -1,0 +1,164 @@
+"""Reports where each HA guest runs, and where it could restart if its node failed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Literal, NamedTuple, TypedDict
+
+from clusterd.client import AsyncClient, ConfigRefused
+from clusterd.paths import MAINTENANCE_WINDOW, STORAGES
+from clusterd.text import format_size
+from guests.cluster import tree
+from guests.cluster.failover import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
+from guests.cluster.overview import read_overview
+from guests.cluster.tree import Guest
+from guests.config.machine import parse_machine
+from guests.config.maintenance import parse_window
+from guests.config.placement import Rules
+from guests.config.protection import Protection
+from guests.config.storage import Storages
+from guests.core.majority import find_quorum_obstacles
+
+if TYPE_CHECKING:
+    from clusterd.control.responses.status import Status
+
+
+class Failover(TypedDict):
+    """The outlook for an HA guest if its node fails.
+
+    failover:       `automatic`; `manual` if it takes `guest recover`; `paused` if it waits for HA to resume; or `none`.
+    failover_nodes: the nodes that could start the guest. Memory is judged for each guest on its own.
+    reason:         why the failover is not automatic; None if it is.
+    cannot_run_on:  node -> the reason, for the other nodes that have the guest's disks.
+    """
+
+    failover: Literal["automatic", "manual", "paused", "none"]
+    failover_nodes: list[str]
+    reason: str | None
+    cannot_run_on: dict[str, str]
+
+
+class HaGuest(Failover):
+    """An HA guest. `state` is as in GuestRow."""
+
+    id: int
+    name: str
+    node: str
+    state: str | None
+    grace_period_s: int
+
+
+class HaStatus(TypedDict):
+    """The state of HA. until: the Unix time at which a pause ends, or None."""
+
+    paused: bool
+    until: int | None
+    guests: list[HaGuest]
+
+
+class _Cluster(NamedTuple):
+    """The facts that apply to all guests. storage_file: the text of storage.cfg."""
+
+    status: Status
+    candidates: Candidates
+    rules: Rules
+    storage_file: str
+    is_paused: bool
+
+
+async def read_ha_status(client: AsyncClient) -> HaStatus:
+    """Return the state of HA and of each HA guest, from the nodes' latest reports. Needs no quorum."""
+    pause = parse_window((await tree.read_file(client, MAINTENANCE_WINDOW)).text)
+    cluster = _Cluster(
+        status=await client.status(),
+        candidates=await read_candidates(client),
+        rules=await tree.read_rules(client),
+        storage_file=(await tree.read_file(client, STORAGES)).text,
+        is_paused=pause.seconds > 0,
+    )
+    settings = await tree.read_protections(client)
+    rows = {row["id"]: row for row in (await read_overview(client)).guests if row["id"] in settings}
+    owners = {vmid: row["node"] for vmid, row in rows.items()}
+
+    guests: list[HaGuest] = [
+        {
+            "id": guest.vmid,
+            "name": rows[guest.vmid]["name"],
+            "node": guest.node,
+            "state": rows[guest.vmid]["state"],
+            "grace_period_s": settings[guest.vmid].patience,
+            **_predict(cluster, guest, settings[guest.vmid]),
+        }
+        for guest in await tree.read_guests(client, owners)
+    ]
+    until = pause.since + pause.seconds if cluster.is_paused else None
+    return {"paused": cluster.is_paused, "until": until, "guests": guests}
+
+
+def _predict(cluster: _Cluster, guest: Guest, settings: Protection) -> Failover:
+    storages = Storages(cluster.storage_file, guest.node)
+    try:
+        machine = parse_machine(guest.vmid, guest.text)
+        volumes = storages.volumes(machine.disks)
+    except ConfigRefused as error:
+        return _impossible(error.message, {})
+    local_disks = list(storages.local_volumes(machine.disks))
+
+    # Judge each node that has the guest's disks.
+    obstacles = {
+        name: reported or _find_node_obstacle(cluster, name, guest.vmid, machine.memory, bool(local_disks))
+        for name, reported in cluster.candidates.judge(guest, machine, storages).items()
+    }
+    refusals = {name: reason for name, reason in obstacles.items() if reason}
+    nodes = [name for name in obstacles if name not in refusals]
+
+    # These causes apply to all nodes.
+    if causes := [*_find_quorum_causes(cluster.status, guest.node), *find_cached_disks(machine, volumes)]:
+        return _impossible(causes[0], refusals)
+    if local_disks and not obstacles:
+        return _impossible(f"{local_disks[0]} is neither on shared storage nor replicated", refusals)
+    if not nodes:
+        return _impossible("no other node can run it", refusals)
+
+    found: Failover = {"failover": "automatic", "failover_nodes": nodes, "reason": None, "cannot_run_on": refusals}
+    if reason := _find_manual_cause(cluster, guest, settings, bool(local_disks)):
+        found |= {"failover": "manual", "reason": reason}
+    elif cluster.is_paused:
+        found |= {"failover": "paused", "reason": "HA is paused"}
+    return found
+
+
+def _impossible(reason: str, refusals: dict[str, str]) -> Failover:
+    return {"failover": "none", "failover_nodes": [], "reason": reason, "cannot_run_on": refusals}
+
+
+def _find_node_obstacle(cluster: _Cluster, name: str, vmid: int, memory: int, needs_replica: bool) -> str:
+    """Return why a node that reports no obstacle could not start a guest with `memory` MiB, or ""."""
+    report = cluster.candidates.reports[name]
+    if any(node["name"] == name and not cluster.rules[vmid].allows(node) for node in cluster.status["nodes"]):
+        return RULE_FORBIDS  # the node needs a few seconds to report a new rule
+    if needs_replica and vmid not in report.copies:
+        return "it has no replica yet"
+    if report.memory < memory:
+        return f"only {format_size(report.memory << 20)} of memory are free"
+    return ""
+
+
+def _find_quorum_causes(status: Status, owner: str) -> list[str]:
+    """Return why the other nodes could not act if the node `owner` failed."""
+    causes = find_quorum_obstacles(status)
+    for node in status["nodes"]:
+        if node["name"] == owner and node["online"] and node["id"] not in status["may_fail"]["nodes"]:
+            causes.append(f"the cluster cannot continue without {owner}; see `clusterctl status`")
+    return causes
+
+
+def _find_manual_cause(cluster: _Cluster, guest: Guest, settings: Protection, has_local_disks: bool) -> str | None:
+    """Return why a guest that other nodes could run would not be restarted automatically, or None."""
+    owner_ids = [node["id"] for node in cluster.status["nodes"] if node["name"] == guest.node]
+    if has_local_disks:
+        return "other nodes have only a replica of its disks"
+    if not settings.node:
+        return "it was stopped on purpose"
+    if settings.node not in owner_ids:
+        return "its configuration file was moved by hand"
+    return None

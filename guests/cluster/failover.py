@@ -1,0 +1,78 @@
+"""Determines on which other nodes a guest could start if its own node failed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from clusterd.client import AsyncClient
+from clusterd.paths import REPLICATION_JOBS
+from guests.cluster import tree
+from guests.cluster.overview import read_reports
+from guests.cluster.reports import Report
+from guests.cluster.tree import Guest
+from guests.config import jobs
+from guests.config.machine import Machine
+from guests.config.storage import Storages, Volume
+
+RULE_FORBIDS = "an affinity rule does not allow it"
+
+
+class Candidates(NamedTuple):
+    """The state of the nodes to which guests might fail over.
+
+    reports:       node name -> report, for each node on which clusterd-guests is running.
+    unavailable:   the nodes that are offline, in maintenance or asleep.
+    silent:        the nodes that are online, but publish no report.
+    replica_nodes: guest ID -> the nodes to which its local disks are replicated.
+    """
+
+    reports: dict[str, Report]
+    unavailable: set[str]
+    silent: set[str]
+    replica_nodes: dict[int, set[str]]
+
+    def judge(self, guest: Guest, machine: Machine, storages: Storages) -> dict[str, str]:
+        """Return each other node that has a guest's disks, with the reason why it could not run the guest, or "".
+
+        Free memory is not considered. Raises ConfigRefused if the guest's disks are invalid.
+
+        storages: as the guest's own node sees them.
+        """
+        names = {*self.reports, *self.unavailable, *self.silent} - {guest.node}
+        if storages.local_volumes(machine.disks):
+            names &= self.replica_nodes.get(guest.vmid, set())
+        is_new = machine.has_new_devices or any(volume.base for volume in storages.volumes(machine.disks).values())
+        return {name: self._find_obstacle(name, guest.vmid, is_new) for name in sorted(names)}
+
+    def _find_obstacle(self, name: str, vmid: int, is_new: bool) -> str:
+        if name in self.unavailable:
+            return "it is offline, in maintenance or asleep"
+        report = self.reports.get(name)
+        if report is None:
+            return "clusterd-guests is not running"
+        is_old = is_new and report.level == 1
+        return report.unable.get(vmid, "its version of clusterd lacks the VM's hardware" if is_old else "")
+
+
+async def read_candidates(cluster: AsyncClient) -> Candidates:
+    """Read the present state of all nodes. Needs no quorum."""
+    nodes = (await cluster.nodes())["nodes"]
+    reports = await read_reports(cluster)
+    offline = {node["name"] for node in nodes if not node["online"]}
+    silent = {node["name"] for node in nodes if node["online"] and node["name"] not in reports}
+
+    replica_nodes: dict[int, set[str]] = {}
+    for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text):
+        replica_nodes.setdefault(job.vmid, set()).add(job.target)
+
+    return Candidates(reports, offline | await tree.read_closed(cluster), silent, replica_nodes)
+
+
+def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:
+    """Return a message for each writable shared disk that uses the host's page cache.
+
+    Such a disk is unsafe, because cached writes could still reach it after the guest has been killed.
+    """
+    writable = (disk for disk in machine.disks if disk.volume and not disk.read_only)
+    return [f"{disk.key} needs cache=none" for disk in writable if volumes[disk.key].storage.shared and not disk.direct]
