@@ -32,7 +32,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 help:
 	@echo "make demo         start a three-node cluster on loopback and show how it survives failures (KEEP=1: leave it running)"
-	@echo "make assets       fetch noVNC and xterm.js with npm, for screens and terminals in the browser"
+	@echo "make assets       fetch noVNC and xterm.js with npm, for VM consoles and terminals in the browser"
 	@echo "make install      install commands, services, users and manual pages, as root (PREFIX=/usr/local DESTDIR= WHEEL= COMPAT=)"
 	@echo "make uninstall    remove them; configuration and data stay"
 	@echo "make install-qnetd  install only the arbiter, on a host outside the cluster; make uninstall-qnetd removes it"
@@ -56,7 +56,7 @@ help:
 	@echo "make repo         create a signed apt repository of the packages in dist/ (DIR=)"
 	@echo "make fuzz         fuzz every decoder and core, then run the property tests 100 times longer (MINUTES=5 TARGETS=)"
 	@echo "make torture      run five real daemons under faults and load, then programs on mounts (MINUTES=10 for each)"
-	@echo "make audit        look up known holes in the runtime requirements"
+	@echo "make audit        look up known vulnerabilities in the runtime requirements"
 	@echo "make lock         update the locked requirements"
 	@echo "make clean        remove .venv, caches, builds and benchmark results"
 

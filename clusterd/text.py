@@ -153,7 +153,7 @@ def describe_presence(node: Node) -> str:
     if is_asleep(node):
         return "sleeping"
     mode = {"maintenance": ", maintenance", "sleeping": ", sleep mode"}.get(node.get("mode", ""), "")
-    return ("online" if node["online"] else "answers too slowly" if node.get("too_slow") else "offline") + mode
+    return ("online" if node["online"] else "responds too slowly" if node.get("too_slow") else "offline") + mode
 
 
 def printable(text: str) -> str:

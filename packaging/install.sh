@@ -68,7 +68,7 @@ else
     find "$new" -name __pycache__ -type d -prune -exec rm -rf {} +
 fi
 [ -d "$new/clusterd/web/static/assets" ] ||
-    echo "the browser will have no screens and terminals: run make assets, then install again" >&2
+    echo "the browser will have no VM consoles or terminals: run make assets, then install again" >&2
 "$home/bin/python" -m compileall -q -s "$new" -p "$PREFIX/lib/clusterd/code" "$new"
 [ ! -e "$home/code" ] || mv "$home/code" "$home/code.old"
 mv "$new" "$home/code"

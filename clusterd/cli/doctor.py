@@ -22,9 +22,9 @@ from clusterd.text import format_since
 def doctor(ui: Terminal, deep: bool) -> int:
     """Find problems on this node and suggest fixes.
 
-    Shows the problems of the whole cluster, as `status` does, and checks the daemon, configuration, network and disk
-    of this node. It also works when the daemon is not running. Skipped checks are marked `-`; run the command as root
-    to check everything. Exits 1 if there is a problem; warnings do not count.
+    Shows the problems of the whole cluster, as `status` does, and checks this node's daemon, configuration, network and
+    disk. The command also works when the daemon is not running. Skipped checks are marked `-`; run the command as root
+    to check everything. Exits 1 if there is a problem, but not if there are only warnings.
     """
     rows = examine(NodeFacts(ui), deep)
     ui.print_answer({"checks": rows}, lambda: _table(ui, rows))

@@ -19,13 +19,13 @@ _WIDTH = 80
 _OVERVIEW = (
     ("status", "Show whether the cluster is healthy"),
     ("doctor", "Find problems on this node and suggest fixes"),
-    ("log", "Show the history of the cluster"),
+    ("log", "Show the cluster log"),
     ("web", "Print a link that opens the web interface"),
-    ("create, join, leave", "Start a cluster, add this host to one, or take it out"),
-    ("backup, restore", "Save the cluster to a file, or bring it back"),
+    ("create, join, leave", "Create a cluster, or add or remove this host"),
+    ("backup, restore", "Back up the cluster to a file, or restore it"),
     ("node ...", "List, invite, remove, change and restart nodes"),
     ("link ...", "List, change and check the networks between the nodes"),
-    ("arbiter ...", "Let another host break ties, as two nodes need"),
+    ("arbiter ...", "Manage the tie-breaker that two-node clusters need"),
     ("config ...", "Show and change the configuration, corosync.conf"),
     ("fs ...", "Read and change the files that all nodes share"),
     ("lock ...", "Run commands under cluster-wide locks"),
@@ -37,7 +37,7 @@ _OVERVIEW = (
 )
 """The lines of `clusterctl --help`. They are written here, so that the page appears without importing any command."""
 _HEADINGS = {
-    "status": "See the state",
+    "status": "Cluster status",
     "create": "Form a cluster",
     "backup": "Emergencies",
     "web": "This host",

@@ -18,20 +18,20 @@ _NEXT_STEPS = """
 
 
 @command
-@click.option("--undo", is_flag=True, help="move the cluster back")
+@click.option("--undo", is_flag=True, help="move the cluster back to corosync")
 @click.option("--without", metavar="NODE", multiple=True, help="continue although NODE is switched off")
 @options.yes
 @options.dry_run
 def import_(ui: Terminal, undo: bool, without: tuple[str, ...], yes: bool, dry_run: bool) -> None:
     """Move a running corosync or Proxmox VE cluster to clusterd.
 
-    Run this on all nodes. Each checks its host, then waits until all nodes are ready. Then all of them change together.
-    Resources and guests keep running, but nothing manages them until the change is complete. Names, ids, addresses,
-    votes and the files of /etc/pve stay the same.
+    Run this on all nodes. Each node checks its host and waits until all nodes are ready. Then all nodes switch over
+    together. Resources and guests keep running, but nothing manages them until the switch is complete. Names, ids,
+    addresses, votes and the files in /etc/pve stay the same.
 
-    The command lists how it converts corosync.conf, and all problems at once. With --dry-run it makes the same checks;
-    run that on all nodes at once, too. If the command is interrupted, run it again on all nodes to continue, or with
-    --undo on all nodes to go back.
+    The command shows how it converts corosync.conf, and lists all problems that it finds. --dry-run makes the same
+    checks, and should also run on all nodes at the same time. If the command is interrupted, run it again on all nodes
+    to continue, or with --undo on all nodes to go back.
     """
     from clusterd.admin.importing import drive, workflow
     from clusterd.state.node_paths import node_paths

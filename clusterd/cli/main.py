@@ -77,7 +77,7 @@ def _parse_and_run(arguments: list[str], ui: Terminal) -> int:
     except click.exceptions.Exit as done:  # after --help or --version
         return done.exit_code
     except ModuleNotFoundError as error:
-        text = f"this command needs a node, but this host only has the arbiter, without {error.name}"
+        text = f"this command needs a node, but this host only has the arbiter ({error.name} is missing)"
         raise UsageProblem(
             text, "run `clusterctl qnetd status`, or install clusterd to make this host a node"
         ) from error

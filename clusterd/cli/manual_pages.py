@@ -33,7 +33,7 @@ EXIT_STATUSES = (
     ("0", "success"),
     ("1", "any other failure; see the error message"),
     ("2", "invalid command line or configuration"),
-    ("3", "the daemon does not respond"),
+    ("3", "the daemon is not responding"),
     ("4", "no quorum: nothing was changed"),
     ("5", "unknown outcome: check it before retrying"),
     ("6", "conflict: changed by another user, already exists, or not empty"),
@@ -206,7 +206,7 @@ def pvecm() -> Page:
         ("0", "success; status: quorate"),
         (
             "1",
-            "status and nodes: the daemon does not respond; expected: refused, or the daemon does not respond; "
+            "status and nodes: the daemon is not responding; expected: refused, or the daemon is not responding; "
             "keygen: not root, or the file cannot be written",
         ),
         ("2", "status: not quorate"),

@@ -158,7 +158,9 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
 def _token(answer: Status) -> list[tuple[str, str]]:
     """Return a status row with the token timeout and its reason, or no row if an older daemon reports none."""
     token, programs = answer["ring"].get("token_s"), answer["cluster"].get("fencing")
-    reason = f"{' and '.join(programs)} can fence silent nodes" if programs else answer["ring"].get("token_reason")
+    reason = (
+        f"{' and '.join(programs)} can fence unresponsive nodes" if programs else answer["ring"].get("token_reason")
+    )
     return [("Token timeout", f"{token * 1000:.0f} ms ({printable(reason)})")] if token and reason else []
 
 
@@ -234,7 +236,7 @@ def usage(rows: list[dict[str, Any]]) -> Table:
 
 def versions(rows: list[NodeVersion], asleep: set[int]) -> Table:
     """Return a table with the version that each node runs or has last reported. asleep: ids of nodes."""
-    columns = (("Running since", "left"), ("Level", "right"), ("Others without it", "left"))
+    columns = (("Running since", "left"), ("Level", "right"), ("Other nodes if it restarts", "left"))
     table = new_table(("Name", "left"), ("State", "left"), ("Version", "left"), *columns)
     for row in rows:
         quorate, absent = row["quorate_without"], Text("sleeping") if row["id"] in asleep else Text("offline", BAD)
@@ -439,7 +441,7 @@ def _removed_voters(answer: Status) -> list[tuple[str, object]]:
     """
     if answer["store"]["kind"] != "narrow" or not all(node["online"] for node in answer["nodes"]):
         return []
-    return [("Hint", "removed nodes still count; run `clusterctl recover`")]
+    return [("Hint", "removed nodes still count as voters; run `clusterctl recover`")]
 
 
 def _store_problems(store: StoreInfo) -> list[tuple[str, object]]:
@@ -449,7 +451,8 @@ def _store_problems(store: StoreInfo) -> list[tuple[str, object]]:
     if store["received"] is not None:
         rows.append(("Receiving", f"{format_size(store['received'])} so far"))
     if store["held_only_by"]:
-        rows.append((f"{store['kind'] or 'narrow'}".capitalize(), f"stored only on {_nodes(store['held_only_by'])}"))
+        kind = "degraded" if store["kind"] in (None, "narrow") else str(store["kind"])
+        rows.append((kind.capitalize(), f"stored only on {_nodes(store['held_only_by'])}"))
     if store["alarm"]:
         rows.append(("Alarm", Text("two histories conflict; to choose one, run `clusterctl recover`", BAD)))
     return rows

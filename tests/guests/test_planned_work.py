@@ -90,7 +90,7 @@ def test_no_node_sleeps_below_three_votes_until_the_guests_are_unprotected(site:
         status, answer, _ = site.cluster.ctl(3, "node", "sleep", "n1", option)
         assert status == 6
     assert site.qemus(vmid) == [1] and site.run("status", vmid)["patience_s"] == PATIENCE
-    follow(site, answer["error"]["hint"], "guest unprotect")
+    follow(site, answer["error"]["hint"], "ha remove")
     assert site.cluster.ctl(3, "node", "sleep", "n1", "--yes")[0] == 0
     assert site.cluster.ctl(3, "status")[1]["problems"] == []
     status, answer, _ = site.cluster.ctl(3, "guest", "protect", str(vmid))

@@ -56,12 +56,14 @@ def describe_affected(
     without, with_own = [node for node in staying if node not in own], [node for node in staying if node in own]
     clients = [f"all clients of {', '.join(without)}"] if without else []
     if with_own:
-        clients.append(f"clients that reach {', '.join(with_own)} other than by a name in the own certificate")
+        clients.append(
+            f"clients that reach {', '.join(with_own)} by a name or address that is not in your own certificate"
+        )
     found = [
         f"The certificate authority is replaced. The new /etc/pve/{AUTHORITY} is needed by "
-        f"{', and by '.join(clients)}. Browsers among them will warn again.",
-        "Backups get a new signer. Note the fingerprint that the next `clusterctl backup` prints; "
-        "earlier backups need --signer with the old one.",
+        f"{', and by '.join(clients)}. Browsers will show a certificate warning again.",
+        "Backups are now signed with a new key. Note the fingerprint that the next `clusterctl backup` prints; "
+        "earlier backups need --signer with the old fingerprint.",
     ]
     if recent := sorted(name for name, then in uses.items() if now - then < RECENT_DAYS * 86400):
         found.append(f"Check the programs with these API tokens, which are in use: {', '.join(recent)}.")

@@ -68,7 +68,7 @@ def set_certificate(client: Client, node: str | None, chain: bytes, key: bytes, 
     now = dt.datetime.now(dt.UTC)
     pair = parse_pair(chain, key, now)
     name = _node_to_change(client, node)
-    done = f"the own certificate of {name} {'would be' if dry_run else 'was'} set"
+    done = f"your own certificate for {name} {'would be' if dry_run else 'was'} set"
     changed = [done] if install(client, name, pair, dry_run) else []
     own, warnings = describe(pair.certificate), find_warnings(pair, name, now)
     assert own is not None  # `parse_pair` has read all its fields
@@ -81,7 +81,7 @@ def remove_certificate(client: Client, node: str | None, *, dry_run: bool) -> Ce
     node: the node's name, id or address. None selects the node that the client is connected to.
     """
     name = _node_to_change(client, node)
-    done = f"the own certificate of {name} {'would be' if dry_run else 'was'} removed"
+    done = f"your own certificate for {name} {'would be' if dry_run else 'was'} removed"
     return {"node": name, "changed": [done] if remove(client, name, dry_run) else [], "dry_run": dry_run}
 
 
@@ -113,7 +113,9 @@ def parse_pair(chain: bytes, key: bytes, now: dt.datetime) -> CertificatePair:
     try:
         private = load_pem_private_key(key, None)
     except TypeError:
-        raise UsageError("the key is protected by a passphrase", "remove it: openssl pkey -in KEY -out NEW") from None
+        raise UsageError(
+            "the key is protected by a passphrase", "remove the passphrase: openssl pkey -in KEY -out NEW"
+        ) from None
     except (ValueError, UnsupportedAlgorithm):
         raise UsageError("KEY contains no private key in PEM format", _UNCHANGED) from None
     pair = CertificatePair(
@@ -155,7 +157,9 @@ def find_warnings(pair: CertificatePair, node: str, now: dt.datetime) -> list[st
     found = []
     domains = {name.partition(".")[2] for name in own.names}
     if not any(covers(own.names, name) for name in (node, *(f"{node}.{domain}" for domain in domains))):
-        found.append(f"none of its names looks like {node}; only clients that use one of them get this certificate")
+        found.append(
+            f"none of the certificate's names looks like {node}; only clients that use one of its names get it"
+        )
     if addresses := sorted({name.lower() for name in certificates.names_of(pair.certificate)} - own.names):
         found.append(f"clients that use an IP address, even {addresses[0]}, get the cluster's certificate")
     if own.start > now.timestamp():

@@ -152,7 +152,7 @@ def find_problems() -> Iterator[str]:
         yield "the SSH server ignores the keys of the other nodes: add `.ssh/authorized_keys2` to AuthorizedKeysFile"
     if output := _login_output():
         yield (
-            f"root's login files print {output!r}, which disturbs programs that use SSH: "
+            f"root's login files print {output!r}, which breaks programs that use SSH: "
             f"start /root/.bashrc with `{QUIET}`"
         )
 

@@ -28,7 +28,10 @@ def allow(paths: NodePaths, given: Sequence[str], confirm: Callable[[str], None]
     confirm: called with a question that shows the configured ones. It must raise ClientError unless the answer is yes.
     """
     if not paths.is_default:
-        raise UsageError("this list belongs to the host, and a lab runs all heuristics", "leave out --lab and --socket")
+        raise UsageError(
+            "the list of allowed heuristics applies to the host; a lab runs all heuristics",
+            "leave out --lab and --socket",
+        )
     if os.geteuid() != 0:
         raise Denied("only root can do this", "run the command with sudo")
     listed = allow_list.read_list(allow_list.HEURISTICS, "heuristic") or []
@@ -82,7 +85,8 @@ def show_unallowed(paths: NodePaths, warn: ReportStep) -> None:
         return
     if unallowed:
         warn(
-            f"the cluster wants this host to run the heuristics {quote_lines(unallowed)}, which could read this "
+            "the cluster configuration asks this host to run the "
+            f"heuristics {quote_lines(unallowed)}, which could read this "
             "node's keys; they count as failed until you run: clusterctl arbiter allow"
         )
 

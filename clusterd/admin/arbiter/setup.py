@@ -71,7 +71,9 @@ def _check_distance(client: Client, arbiter: Arbiter, report: Report) -> None:
     seconds = setup_steps.check_reachable(client, arbiter)
     report(f"{arbiter.host} can be reached from every node (round trip: {seconds * 1000:.1f} ms)")
     if setup_steps.is_far(seconds):
-        report.warn("the arbiter is far away: after a failure, the remaining nodes need several seconds to continue")
+        report.warn(
+            "the latency to the arbiter is high: after a failure, the remaining nodes need several seconds to continue"
+        )
 
 
 def _enroll(
@@ -97,7 +99,9 @@ def _enroll(
     if setup_steps.check_token(client, arbiter, config, token):
         report("the arbiter accepts the token, which stays valid")
     else:
-        report.warn("the token is from this arbiter, whose version cannot check it further without using it up")
+        report.warn(
+            "the token is from this arbiter, but the arbiter's version cannot check it further without using it up"
+        )
     return None
 
 

@@ -92,7 +92,9 @@ def check_nodes(client: Client, status: Status) -> None:
     if not status["quorum"]["quorate"]:
         raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}")
     if away := [node["name"] for node in status["nodes"] if not node["online"]]:
-        hint = f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are gone for good with `node remove`"
+        hint = (
+            f"start {'it' if len(away) == 1 else 'them'}, or remove nodes that are permanently lost with `node remove`"
+        )
         raise Conflict(
             f"all nodes must be online, but {_are(away, 'offline')}", suggest_waking(status["nodes"]) or hint
         )
@@ -235,10 +237,10 @@ def set_up(
     with _rollback(client, before, had, new, arbiter, warn) as finish:
         if device_section.device_votes(before) and (new is not None or not _is_at(before, arbiter)):
             change_device_votes(client, lambda _: 0)
-            report("took the quorum device's votes away, because two arbiters must never vote at the same time")
+            report("removed the quorum device's votes, because two arbiters must never vote at the same time")
         if new is not None:
             write_credentials(client, new, revision)
-            report("stored the cluster's key for the arbiter in the tree")
+            report("stored the cluster's key for the arbiter in /etc/pve")
         if not _has_keys(before, arbiter):
             change_config(client, partial(device_section.set_arbiter, keys=arbiter.keys))
             report(f"added the arbiter {arbiter.host} to corosync.conf")

@@ -121,7 +121,7 @@ def _take_snapshot(client: Client, protection: Protection) -> _Snapshot:
 
 def _check_new(target: Path) -> None:
     if os.path.lexists(target):
-        raise Conflict(f"{target} exists already", "choose a new file, or a directory for dated files")
+        raise Conflict(f"{target} already exists", "choose a new file, or a directory for dated files")
 
 
 def _public_keys(protection: Protection) -> list[Any]:

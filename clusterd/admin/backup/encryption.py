@@ -12,7 +12,7 @@ from typing import Any
 from clusterd.client import Denied, Failed, UsageError
 
 _MAGIC = b"age-encryption.org/v1\n"
-_OTHER_FILE = "this is not a backup of clusterd"
+_OTHER_FILE = "this is not a clusterd backup"
 _SPEED_TESTS = 10
 """age refuses a passphrase that would take this host too long. It decides by timing a few milliseconds of work, so one
 interruption by another process spoils its estimate."""
@@ -75,7 +75,7 @@ def encrypt_for_check(data: bytes, keys: Sequence[Any], passphrase: str) -> tupl
 
         return encrypted, decrypt
     own = pyrage.x25519.Identity.generate()
-    return encrypt(data, [*keys, own.to_public()], ""), lambda stored: _decrypt(stored, [own], "the key does not fit")
+    return encrypt(data, [*keys, own.to_public()], ""), lambda stored: _decrypt(stored, [own], "the key does not match")
 
 
 def needs_passphrase(data: bytes) -> bool:
@@ -123,7 +123,9 @@ def decrypt_with_key(data: bytes, file: str) -> bytes:
     except (pyrage.IdentityError, UnicodeDecodeError):
         keys = []
     if not keys:
-        raise UsageError(f"{file}: not a private key", "use an SSH key without a passphrase, or a file of age-keygen")
+        raise UsageError(
+            f"{file}: not a private key", "use an SSH key without a passphrase, or a key file from age-keygen"
+        )
     return _decrypt(data, keys, f"the backup was not encrypted for the key in {file}")
 
 

@@ -76,7 +76,7 @@ def plan_restore(
     cluster = client.connect().cluster
     if backup.cluster != cluster and not other_cluster:
         text = f"the backup is from the cluster {backup.cluster}, but this is {cluster}"
-        raise Conflict(text, "nothing was changed; to restore its files nevertheless, add --other-cluster")
+        raise Conflict(text, "nothing was changed; to restore its files anyway, add --other-cluster")
     client.connect().check_change({})
     paths, entries = ["/".join(filter(None, path.split("/"))) for path in paths], backup.entries()
     for path in paths:

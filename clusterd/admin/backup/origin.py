@@ -43,7 +43,7 @@ def open_backup(data: bytes, identity: str | None, read_passphrase: Callable[[],
     """
     if encryption.needs_passphrase(data):
         if not (passphrase := read_passphrase()):  # a forger could have used it
-            raise UsageError("the passphrase is empty, but that of a backup never is")
+            raise UsageError("the passphrase is empty, but a backup never has an empty passphrase")
         return archive.unpack(encryption.decrypt_with_passphrase(data, passphrase)), True
     if not identity:
         raise UsageError("the backup is encrypted for public keys", "add --identity FILE with one of the private keys")
@@ -59,18 +59,19 @@ def check_origin(backup: Backup, expected: str | None, by_passphrase: bool, clie
     """
     signer = backup.signer
     if expected and signer != expected:
-        text = "the backup is signed by another key than --signer names" if signer else "the backup is not signed"
+        text = "the backup is not signed by the key given with --signer" if signer else "the backup is not signed"
         raise Denied(text, "nothing was changed; it may be forged, or older than the key: use another backup")
     if expected or by_passphrase or (signer and client is not None and signer == _current_signer(client)):
         return Origin(signer, "")
     if not signer:
-        doubt = f"the backup is not signed, like those of version 0.3.0: {_FORGED}"
+        doubt = f"the backup is not signed (version 0.3.0 did not sign backups): {_FORGED}"
     elif client is None:
-        doubt = f"the backup is signed by {signer}; unless `clusterctl backup` has printed this to you, {_FORGED}"
+        doubt = f"the backup is signed by {signer}; unless `clusterctl backup` showed you this fingerprint, {_FORGED}"
     else:
         doubt = (
             f"the backup is signed by {signer}, which is not this cluster's current key: "
-            "it is older than the removal of a node or `updatecerts --new-authority`, from another cluster, or forged"
+            "the backup was made before a node was removed or `updatecerts --new-authority` was run, "
+            "or it is from another cluster, or it is forged"
         )
     return Origin(signer, doubt)
 

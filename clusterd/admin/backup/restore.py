@@ -98,7 +98,7 @@ def _restore_files(
     plan = into_cluster.plan_restore(client, backup, origin, options.paths, other_cluster=options.other_cluster)
     text = _join_lines(_describe_plan(plan.result))
     if dry_run or not plan.changed:
-        return Outcome(plan.result, text or "the cluster has all these files already; nothing was changed")
+        return Outcome(plan.result, text or "the cluster already has all these files; nothing was changed")
     operator.note(text)
     _confirm(f"Restore {len(plan.changed)} of {plan.total} entries as of {date}?", origin, options, operator)
     done = into_cluster.restore_files(client, plan)
@@ -171,5 +171,5 @@ def _describe_cluster(result: RestoredCluster) -> list[str]:
         "  clusterctl join ADDR          on each other host; old members run clusterctl leave --alone first",
     ]
     if result["next"]:
-        lines += ["", "Only when the original cluster is off for good:"]
+        lines += ["", "Only when the original cluster is permanently off:"]
     return lines + [line for step in result["next"] for line in (f"  {step['text']}:", f"    {step['command']}")]

@@ -76,7 +76,7 @@ def choose_node(backup: Backup, name: str | None, ask: Callable[[str], str]) -> 
         raise Failed("the backup's configuration has no nodes")
     listed = _join_some(nodes)
     name = name or (host if host in nodes else nodes[0] if len(nodes) == 1 else "")
-    name = name or ask(f"This host is named {host}. Whose place does it take ({listed})?")
+    name = name or ask(f"This host is named {host}. Which node does it replace ({listed})?")
     if name not in nodes:
         text = f"{name} is not a node in the backup" if name else f"this host's name, {host}, is not in the backup"
         raise UsageError(text, f"add --as with one of {listed}")
@@ -115,7 +115,10 @@ def restore_cluster(
         steps.warn(f"the backup revives the {access.describe(one)}")
     if private:
         listed = _join_some(private)
-        steps.warn(f"these private files, keys and rights return, even if they were revoked since: {listed}")
+        steps.warn(
+            "these private files, keys and permissions are restored, "
+            f"even if they have been revoked since the backup: {listed}"
+        )
     if dry_run:
         return result | {"dry_run": True, "text": host.config.decode(), "warnings": steps.warnings}
     confirm(result)
@@ -125,7 +128,9 @@ def restore_cluster(
     with Client(paths.socket, name="clusterctl") as client:
         audit.log(client, f"cluster {backup.cluster} restored on {host.name} from a backup of {format_date(backup)}")
     if origin.doubt:
-        steps.warn("an unverified backup allows no storage on this host: see `clusterctl storage list`")
+        steps.warn(
+            "no storage is allowed on this host, because the backup is not verified: see `clusterctl storage list`"
+        )
     else:
         storages.allow_configured(paths, steps, steps.warn)
     return result | {"pid": started.pid, "systemd": started.systemd, "warnings": steps.warnings, "steps": steps.steps}
@@ -163,7 +168,9 @@ def _next_steps(arbiter: OldArbiter | None, held: list[int]) -> list[NextCommand
     if arbiter:
         rows.append(("here", arbiter.command, "on this host, take over the arbiter"))
     if held:
-        rows.append(("here", "clusterctl guest release", "start the guests (only one: clusterctl guest start ID)"))
+        rows.append(
+            ("here", "clusterctl guest release", "start the guests (for a single VM: clusterctl guest start ID)")
+        )
     return [{"host": host, "command": command, "text": text} for host, command, text in rows]
 
 
@@ -174,7 +181,9 @@ def _describe_limits(paths: NodePaths, arbiter: OldArbiter | None, held: list[in
     if arbiter and arbiter.heuristics:
         yield "its heuristics are left out too; set them again after `clusterctl arbiter setup`"
     if held:
-        yield f"these guests are held, because the original cluster may still run them: {join_first(held)}"
+        yield (
+            f"these guests are held (not started), because the original cluster may still run them: {join_first(held)}"
+        )
     if held and proxmox.is_installed():
         yield _PROXMOX_STARTS
     if this_node.standalone_config(paths) and (own := [*read_belongings(paths, this_node.node_names(paths)).guests]):
@@ -188,7 +197,7 @@ def _warn(steps: Report, host: NewHost, same_name: str | None) -> None:
         links = ", ".join(map(str, host.lost))
         steps.warn(f"link {links} is removed: this host has no address for it; see clusterctl link add")
     if host.omitted:
-        text = "these settings are left out, because they could name paths or grant rights on this host"
+        text = "these settings are left out, because they could name paths or grant permissions on this host"
         steps.warn(f"{text}: {_join_some(host.omitted)}; to set one again, use `clusterctl config set KEY VALUE`")
     if this_node.host_name() != host.name:
         steps.warn(f"this host is named {this_node.host_name()}; run hostnamectl set-hostname {shlex.quote(host.name)}")

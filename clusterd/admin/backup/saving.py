@@ -26,7 +26,7 @@ def save_backup(target: Path, backup: Backup, keys: Sequence[Any], passphrase: s
         write_durably(unchecked, data)
         stored = _read_from_disk(unchecked)
         if stored != data:
-            raise Failed("the disk returns other data than was written")
+            raise Failed("the data read back from the disk differs from what was written")
         found = archive.unpack(decrypt(stored))
         if found != backup:
             raise Failed("its content differs from the cluster's files")

@@ -268,15 +268,15 @@ class QuorumReport:
         start = f"If the network splits in two ({parts}), "
         quorate = [part for part in (one, other) if part["quorate"]]
         if len(quorate) == 2:
-            return f"{start}both parts continue independently. Use fencing to stop one of them."
+            return f"{start}both partitions continue independently (split brain). Use fencing to stop one of them."
         if quorate:
             reason = f", because {self.name(quorate[0]['breaker'])} breaks the tie" if quorate[0]["breaker"] else ""
             verb = "continues" if len(quorate[0]["nodes"]) == 1 else "continue"
             return f"{start}{self._names(quorate[0]['nodes'])} {verb}{reason}."
         if split["device_decides"]:
             chooser = "arbiter" if self.options.device_address else "quorum device"
-            return f"{start}the part chosen by the {chooser} continues."
-        return f"{start}neither part has a majority, and all nodes lose quorum."
+            return f"{start}the partition chosen by the {chooser} continues."
+        return f"{start}neither partition has a majority, and all nodes lose quorum."
 
     def describe_options(self) -> list[str]:
         """Return an explanation of each active option in the quorum section."""
@@ -285,7 +285,7 @@ class QuorumReport:
         explanations = (
             (options.forced, "local mode: this node is quorate on its own, regardless of the others"),
             (options.expected_votes, f"expected_votes: {options.expected_votes}, instead of the sum of all votes"),
-            (options.two_node, "two_node: each node may continue alone; after a network split, both do"),
+            (options.two_node, "two_node: each node may continue alone; after a network split, both do (split brain)"),
             (
                 options.waits_for_all,
                 "wait_for_all: after a full shutdown or a loss of quorum, the cluster waits until all nodes are online",

@@ -77,13 +77,13 @@ class Belongings:
     def find_obstacles(self) -> list[str]:
         """Return the reasons why these guests cannot join any cluster."""
         found = [
-            f"guest {number} is protected, so it would be killed while this host changes its cluster: "
-            f"run `clusterctl guest unprotect {number}`"
+            f"VM {number} is an HA guest, so it would be killed while this host joins the cluster: "
+            f"run `clusterctl ha remove {number}`"
             for number in self.protected
         ]
         if len(self.guests) > MAX_GUESTS:
             text = f"this host has more than {MAX_GUESTS} guests"
-            found.append(f"{text}: move the files of stopped ones out of /etc/pve, and back after the join")
+            found.append(f"{text}: move the files of stopped guests out of /etc/pve, and move them back after the join")
         return found
 
 
@@ -145,7 +145,7 @@ def write_guests(client: Client, node: str, own: Belongings) -> None:
     found = client.files(list(numbers), linearizable=True)
     if found["missing"]:
         lost = join_first([numbers[path] for path in found["missing"]])
-        raise Failed(f"the cluster no longer reserves the guest numbers {lost} for {node}", "run the command again")
+        raise Failed(f"the cluster no longer reserves the guest IDs {lost} for {node}", "run the command again")
     if own.held:  # first, so that no node ever sees such a guest without its hold
         holds = [{"op": "put", "path": hold_path(number), "data": held_guests.TEXT} for number in own.held]
         client.transaction([{"op": "mkdir", "path": HELD_GUESTS, "parents": True}, *holds])

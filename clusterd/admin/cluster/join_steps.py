@@ -134,7 +134,7 @@ class JoinAttempt:
             text = f"{theirs}, which cannot admit a host that runs {__version__}"
             raise Failed(text, "install the same version on both")
         if self._request.site and "site" not in reply:
-            text = f"{self._remote.host} runs clusterd {reply.get('version')}, which does not know sites"
+            text = f"{self._remote.host} runs clusterd {reply.get('version')}, which does not support sites"
             raise Failed(text, "update it; or join without --site, and set the site later with `clusterctl node set`")
         self._skew = (before + time.time()) / 2 - float(reply["time"])
         self._reports_level = "level" in reply

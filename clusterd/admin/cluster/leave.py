@@ -60,7 +60,7 @@ from transport.io import spare_files
 
 _ALONE_HINT = "add --alone to leave without the others, then run clusterctl node remove on another node"
 """The hint for a node that cannot leave because it has no quorum."""
-_CANNOT_ASK = "this node's daemon does not respond, so it cannot ask the other nodes to remove this node"
+_CANNOT_ASK = "this node's daemon is not responding, so it cannot ask the other nodes to remove this node"
 _LEAVING = "leaving"
 _REMOVAL_TIMEOUT = 10.0
 """Seconds to wait for this node's daemon to report that the node has been removed."""
@@ -205,8 +205,8 @@ def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone
                 if len(config.transport.nodes) > 1:  # the only node leaves no guest behind
                     _check_guests(client, name, force, alone)
                 elif not (force or alone) and (protected := read_belongings(paths, [name]).protected):
-                    commands = join_first([f"`clusterctl guest unprotect {number}`" for number in protected])
-                    raise Conflict("leaving would kill the protected guests", f"run {commands}")
+                    commands = join_first([f"`clusterctl ha remove {number}`" for number in protected])
+                    raise Conflict("leaving would kill this node's HA guests", f"run {commands}")
             if not alone and len(config.transport.nodes) > 1 and client.quorum()["quorate"]:
                 for sentence in authority_clients.find_affected(client, name):
                     report.warn(sentence)

@@ -79,7 +79,7 @@ def recover(
 
 def _recover_cluster(client: Client, operator: Operator, dry_run: bool) -> Outcome:
     if gives_way(status := client.status()):
-        text = "this node has left the others because of its disk, so there is nothing to recover from here"
+        text = "this node has stepped down because of a disk problem, so there is nothing to recover from here"
         raise Failed(text, f"nothing was changed; {regain_quorum(status)}")
     plan = client.recovery()
     missing = {one["id"] for one in plan["missing"]}

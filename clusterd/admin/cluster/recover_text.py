@@ -81,15 +81,15 @@ def find_obstacle(plan: Recovery) -> str:
 def _sleepers(nodes: Sequence[Node]) -> str:
     """Warn that the recovery removes sleeping nodes like lost ones."""
     names = [node["name"] for node in nodes if is_asleep(node)]
-    sleep, them = ("sleeps", "it") if len(names) == 1 else ("sleep", "them")
-    text = f"{_joined(names)} only {sleep}, but would be removed too." if names else ""
+    verb, them = ("is", "it") if len(names) == 1 else ("are", "them")
+    text = f"{_joined(names)} {verb} only asleep, but would be removed too." if names else ""
     return text and f"{text} To keep {them}, {printable(suggest_waking(nodes))}."
 
 
 def _stopped(seen: Recovery, stopped: Container[int]) -> str:
     """Name the missing nodes that may only need their daemon. They are no obstacle: they may have been reinstalled."""
     nodes = [node for node in seen["missing"] if node["id"] in stopped]
-    text = f"{_names(nodes)} {'answers' if len(nodes) == 1 else 'answer'}" if nodes else ""
+    text = f"{_names(nodes)} {'is' if len(nodes) == 1 else 'are'} reachable" if nodes else ""
     return text and f"{text}, but clusterd is not running there. Before you recover, try `clusterctl start` there."
 
 
@@ -101,9 +101,11 @@ def _second_cluster(seen: Recovery, nodes: Sequence[Node]) -> str:
         return ""
     names = _joined([node["name"] for node in voters])
     if len(voters) == 1:
-        text = "has a majority of the votes. If it starts again, it is a second cluster, and runs its"
+        text = "has a majority of the votes. If it starts again, it forms a second cluster (split brain), and runs its"
     else:
-        text = "have a majority of the votes. If they start again, they are a second cluster, and run their"
+        text = (
+            "have a majority of the votes. If they start again, they form a second cluster (split brain), and run their"
+        )
     return f"{names} {text} guests a second time."
 
 
@@ -193,7 +195,7 @@ def _plan(seen: Recovery) -> Iterator[str]:
     """Yield the steps of the recovery."""
     arbiter = seen.get("arbiter")
     if arbiter == "connected":
-        yield "have the arbiter record that these files count from now on, so that it votes for this node"
+        yield "have the arbiter record that this node's files are authoritative, so that it votes for this node"
     elif not seen["quorate"]:
         yield "lower the expected votes to those of the online nodes, so that these nodes become quorate"
     yield f"make the {'readable ' * bool(seen.get('loss'))}files of {printable(seen['node_name'])} authoritative"
@@ -203,7 +205,10 @@ def _plan(seen: Recovery) -> Iterator[str]:
     if arbiter == "lost":
         yield "remove the arbiter, because it cannot record the recovery"
     elif seen.get("removes_arbiter"):
-        yield "remove the arbiter, whose votes would prevent that. Afterwards, run `clusterctl arbiter setup` again"
+        yield (
+            "remove the arbiter, whose votes would prevent the recovery. "
+            "Afterwards, run `clusterctl arbiter setup` again"
+        )
 
 
 def describe_result(answer: Recovered) -> Iterator[str]:

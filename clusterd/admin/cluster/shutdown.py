@@ -76,7 +76,7 @@ def _follow(client: Client, seconds: float, report: Report) -> set[int]:
             raise OutcomeUnknown(
                 text, "the other nodes continue; run the command again, or power this host off"
             ) from None
-    report("writes have ended, and the guests are off" + " or were out of time" * last["late"])
+    report("writes have stopped, and the guests are off" + " or did not shut down in time" * last["late"])
     return {node["id"] for node in last["nodes"] if node["stage"] in ("closed", "off")}
 
 
@@ -87,5 +87,5 @@ def _describe(node: Node, has_stopped: bool, is_able: bool) -> Host:
     elif not has_stopped and node["online"]:
         reason = "has not confirmed the shutdown"
     elif not has_stopped and not is_asleep(node):
-        reason = "was not reached"
+        reason = "could not be reached"
     return {"id": node["id"], "name": node["name"], "off": reason is None, "reason": reason}

@@ -219,7 +219,7 @@ class UpdateReport:
         if active is None or newest is None or active == newest:
             return []
         new = [text for number, text in FEATURES.items() if active < number <= newest] or ["new features"]
-        text = f"Not used yet: {', '.join(new)} (level {newest} of the files)."
+        text = f"Not used yet: {', '.join(new)} (feature level {newest})."
         if level["blocked_by"]:
             return [f"{text} This needs {self._join(level['blocked_by'])} to be online and updated."]
         return [f"{text} This becomes active when it is first needed."]
@@ -234,7 +234,7 @@ class UpdateReport:
         install = f"install clusterd {following['install']}, then " if following["install"] else ""
         lines = [f"Next: on {name}, {install}run: {following['command']}"]
         if any(node["id"] == following["id"] and is_asleep(node) for node in self._status["nodes"]):
-            lines.insert(0, f"{name} sleeps. First run: clusterctl node wake {name}")
+            lines.insert(0, f"{name} is asleep. First run: clusterctl node wake {name}")
         if following["quorate_without"] is False:
             lines.append(f"The cluster has no node to spare: it has no quorum while {name} restarts.")
         return lines

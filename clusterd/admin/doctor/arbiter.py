@@ -32,7 +32,7 @@ def arbiter(facts: NodeFacts) -> Result:
     if device is None:
         return _without_arbiter(facts.status, facts.lab)
     if gives_way(facts.status):
-        return skipped("this node does not connect to it while it gives way")
+        return skipped("this node has stepped down, so it does not connect to the arbiter")
     if facts.status["cluster"].get("removed"):
         return skipped("this node was removed from the cluster")
     if device["state"] == "off" and device["casting"]:
@@ -50,7 +50,7 @@ def arbiter(facts: NodeFacts) -> Result:
         return problem(error.message, f"On {device['host']}: clusterd-qnetd status; {check}")
     except Denied as error:
         if device["state"] == "connected":
-            return skipped("only root may read the cluster's key for it")
+            return skipped("only root may read the cluster's key for the arbiter")
         return problem(error.message, error.hint)
     except ClientError as error:
         return problem(error.message, error.hint or f"Open TCP port {device['port']} there")
@@ -66,9 +66,9 @@ def arbiter(facts: NodeFacts) -> Result:
     if days < 30:
         return warning(f"the certificate for {device['host']} expires in {days:.0f} days", set_up)
     if is_far(seconds):
-        text = f"{device['host']} answers after {seconds:.1f} s, so other nodes continue later after a failure"
-        return warning(text, "Use an arbiter that is closer, or a faster line")
-    return ok(f"{device['host']} answers in {seconds * 1000:.1f} ms; its certificate is valid")
+        text = f"{device['host']} takes {seconds:.1f} s to respond, which delays the remaining nodes after a failure"
+        return warning(text, "Use an arbiter that is closer, or a faster link")
+    return ok(f"{device['host']} responds in {seconds * 1000:.1f} ms; its certificate is valid")
 
 
 def heuristics(facts: NodeFacts) -> Result | None:
@@ -94,7 +94,7 @@ def heuristics(facts: NodeFacts) -> Result | None:
     configured = list_configured(facts.config)
     unused = [line for line in listed if line not in configured]
     if not unused:
-        return ok("all that this host allows are configured")
+        return ok("all heuristics that this host allows are configured")
     text = f"this host allows heuristics that are no longer configured: {quote_lines(unused)}"
     return warning(text, f"Delete their lines in {HEURISTICS}, or any member can make this host run them")
 
@@ -102,7 +102,7 @@ def heuristics(facts: NodeFacts) -> Result | None:
 def _without_arbiter(status: Status, in_lab: bool) -> Result:
     """Warn if the cluster has two nodes but no arbiter, because the failure of one node can then stop both."""
     if len(status["nodes"]) != 2:
-        return skipped("the cluster has none")
+        return skipped("the cluster has no arbiter")
     text = "two nodes without an arbiter: neither can tell whether the other has failed, so a failure can stop both"
     advice = "Install clusterd-qnetd on a third host, run `clusterd-qnetd invite` there, and follow its output"
     advice = "Create the lab with --arbiter" if in_lab else after_quorum(advice, status)

@@ -54,7 +54,7 @@ def trust_store(facts: NodeFacts) -> Result | None:
     for bundle, folder, rebuild in _STORES:
         if _has_authority(Path(bundle), *own):
             added = [str(path) for path in sorted(Path(folder).rglob("*")) if _has_authority(path, *own)]
-            text = "this host trusts the cluster's authority, so the cluster's administrators can pose as any server"
+            text = "this host trusts the cluster's CA, so the cluster's administrators can impersonate any server"
             advice = f"Remove it from {', '.join(added) or folder}, and run `{rebuild}`. Give programs --cacert instead"
             return warning(text, printable(advice))
     return None
@@ -87,7 +87,7 @@ def _check(client: Client, is_lab: bool) -> Result:
         if name in found.listed and not is_signed_by(pair.certificate, found.authority.certificate)
     ]
     if foreign:
-        text = f"not signed by the cluster's authority: {', '.join(foreign)}"
+        text = f"not signed by the cluster's CA: {', '.join(foreign)}"
         return problem(text, f"On each of these nodes, run `{_RENEW}`")
     missing = sorted(found.listed.keys() - found.pairs.keys())
     if missing:

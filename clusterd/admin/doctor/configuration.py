@@ -54,7 +54,7 @@ def active(facts: NodeFacts) -> Result:
     text = f"the file differs from the active configuration (version {version})"
     if facts.config is None or why_outdated(facts.file_text.encode(), facts.config):
         return warning(text, f"To replace the file with the active configuration, run `{REWRITE}`")
-    advice = f"To apply the file, give it config_version {version + 1} and run `clusterctl config reload`"
+    advice = f"To apply the file, set its config_version to {version + 1} and run `clusterctl config reload`"
     if facts.config.config_version > version:
         advice = "To apply the file, run `clusterctl config reload`"
     return warning(text, after_quorum(advice, facts.status))

@@ -130,7 +130,7 @@ def memory(facts: NodeFacts) -> Result:
 def _grant(facts: NodeFacts, capability: str) -> str:
     """Return advice on how to give the running daemon a missing Linux capability."""
     if facts.lab:
-        return "A lab has this right only if root creates it"
+        return "A lab has this permission only if root creates it"
     with contextlib.suppress(OSError):
         if "/clusterd.service" in Path(f"/proc/{facts.pid}/cgroup").read_text():
             return f"Grant {capability} to the unit (for a container, on its host). Then: clusterctl node restart"

@@ -66,7 +66,9 @@ def speed(facts: NodeFacts) -> Result:
     text = f"an fsync takes {typical * 1000:.1f} ms (longest: {worst * 1000:.1f} ms)"
     if typical < _GOOD:
         return ok(text)
-    advice = f"Every write waits for an fsync: move {state} to an SSD without other load, by a mount and not by a link"
+    advice = (
+        f"Every write waits for an fsync: move {state} to an SSD without other load (use a mount, not a symbolic link)"
+    )
     return warning(f"{text}; it should take less than {_GOOD * 1000:.0f} ms", advice)
 
 

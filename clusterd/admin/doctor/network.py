@@ -176,7 +176,7 @@ def shared_interfaces(facts: NodeFacts) -> Result:
             return ok("all links use loopback addresses: this is a lab")
         cards = physical_interfaces(names[address])
         if shared := sorted(cards & used.keys()):
-            advice = "Use separate network cards and switches, so that one failure cannot break both"
+            advice = "Use separate network interfaces and switches, so that one failure cannot break both"
             return warning(f"links {used[shared[0]]} and {link} share {printable(shared[0])}", advice)
         used.update(dict.fromkeys(sorted(cards), link))
     return ok(f"{len(own)} links over {', '.join(map(printable, used))}")

@@ -33,7 +33,7 @@ def mount(facts: NodeFacts) -> Result:
     if kind != mounting.KIND:
         return warning(f"another file system ({kind}) is mounted in {MOUNT}", f"umount {MOUNT} && clusterctl start")
     if not mounting.responds(MOUNT):
-        text = f"{MOUNT} is mounted, but clusterd-mount does not respond"
+        text = f"{MOUNT} is mounted, but clusterd-mount is not responding"
         return problem(
             text, "systemctl restart clusterd-mount" if has_systemd() else "clusterctl stop && clusterctl start"
         )
@@ -100,7 +100,7 @@ def backup(facts: NodeFacts) -> Result:
         return skipped("only root can see the backups")
     if not times:
         return warning(f"there is no backup in {daily_backup.FOLDER} yet", "systemctl start clusterd-backup")
-    return ok(f"the last one is {(time.time() - max(times)) / 3600:.0f} hours old")
+    return ok(f"the last backup is {(time.time() - max(times)) / 3600:.0f} hours old")
 
 
 def _reason_to_skip(facts: NodeFacts) -> str:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 RESULTS = {
     "restored": "restored",
-    "same": "already in the tree",
+    "same": "already in /etc/pve",
     "other": "kept the current version (to replace it, add --overwrite)",
     "incomplete": "cannot be restored: its content is incomplete",
     "refused": "refused",
@@ -139,7 +139,7 @@ class Restoration:
             return "other", conflict.current_revision
 
     def lines(self) -> Iterable[str]:
-        """Yield a line for each restored or skipped entry, and the number of entries that were already in the tree."""
+        """Yield a line for each restored or skipped entry, and the number of entries that were already in /etc/pve."""
         if not self.rows:
             yield "nothing to restore"
         same = sum(row["result"] == "same" for row in self.rows)
@@ -151,7 +151,7 @@ class Restoration:
                     text = "kept the current version, which is of another type or was changed just now"
                 yield f"{row['path']}  {text}{why}"
         if same:
-            yield f"{same} of {len(self.rows)} {'was' if same == 1 else 'were'} already in the tree"
+            yield f"{same} of {len(self.rows)} {'was' if same == 1 else 'were'} already in /etc/pve"
         yield from (f"revived: {access.describe(one)}" for one in self.revived)
 
 
@@ -190,5 +190,5 @@ def exclusion_reason(path: str, named: Iterable[str]) -> str:
     if is_planned_work(path):
         return "a record of earlier maintenance or sleep"
     if path not in named and not access.is_ordinary(path):
-        return "it could bring back a revoked secret or right; to restore it, name its path in the command"
+        return "it could bring back a revoked secret or permission; to restore it, name its path in the command"
     return ""

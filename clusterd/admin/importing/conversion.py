@@ -117,7 +117,7 @@ def _convert_value(edits: LineEdits, section: Section, key: Key, model: type[Sec
     elif is_number and _load(model, {key.name: str(int(key.value))}):
         edits.set(section, key.name, str(int(key.value)), "that is the same number")
     elif is_number and model is QuorumSection and int(key.value) < 256:
-        edits.set(section, key.name, "1", "corosync takes every number except 0 for yes")
+        edits.set(section, key.name, "1", "corosync treats every number except 0 as yes")
 
 
 def _load(model: type[SectionModel], values: Mapping[str, str]) -> SectionModel | None:
@@ -211,7 +211,7 @@ def _convert_nodes(edits: LineEdits, nodes: list[Section], find_host_name: FindH
         if parse_ip(address) is None:
             edits.set(node, "name", address, "every node needs a name")
         elif name := find_host_name(number, address):
-            edits.set(node, "name", name, "every node needs a name, and this is that of its host")
+            edits.set(node, "name", name, "every node needs a name, and this is its host name")
         else:
             edits.set(node, "name", address, "")
             edits.notes[-1] = Problem(

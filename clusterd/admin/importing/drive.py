@@ -162,7 +162,7 @@ def rehearse(changeover: HostChangeover, reports: Channel, findings: Findings, s
         wait_until(lambda: not others - lockstep.reports.keys() - reports.other_key, seconds, _POLL)
     name = changeover.config.name_of
     for node in sorted(reports.other_key - lockstep.reports.keys()):
-        differs = Conflict(f"{name(node)} has another key than this host", "copy one node's key to the others")
+        differs = Conflict(f"{name(node)} has a different key from this host", "copy one node's key to the others")
         findings.refuse(differs if lockstep.has_key else _refuse_new_key(changeover, node))
     for node, report in sorted(lockstep.reports.items()):
         if report.facts.get("problem"):

@@ -88,7 +88,7 @@ class Findings:
         text = f"{plural(count, 'problem')} on {host}; nothing was changed"
         raise self._kind(
             text,
-            "run the command again when all is fixed",
+            "run the command again when all problems are fixed",
             problems=[describe(problem) for problem in self.problems],
             findings=[
                 {"message": one["text"], "hint": one["fix"], "file": one["file"], "line": one["line"]}

@@ -121,7 +121,7 @@ def _warn_about_token(edits: LineEdits, config: ClusterConfig, findings: Finding
     if after < before and len(config.votes) > 1 and (token or not programs.is_running(programs.PACEMAKER)):
         setting = before - (after - (token or TOKEN_MS))
         hint = f"to keep that, run clusterctl config set totem.token {setting} after the import"
-        findings.warn(f"a silent node will be excluded after {after} ms; corosync waits {before} ms", hint)
+        findings.warn(f"an unresponsive node will be excluded after {after} ms; corosync waits {before} ms", hint)
 
 
 def find_line(text: bytes, value: str) -> int | None:

@@ -95,7 +95,7 @@ def _try_heuristics(paths: NodePaths, device: DeviceOptions, findings: Findings)
             )
         except (OSError, subprocess.SubprocessError):
             text = f"the heuristic exec_{name} fails as the daemon's user, so this node will lose a tie"
-            findings.warn(text, "change the command on all nodes, or the rights that it needs")
+            findings.warn(text, "change the command on all nodes, or grant the permissions that it needs")
 
 
 def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], None]) -> str | None:

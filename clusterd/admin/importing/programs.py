@@ -169,4 +169,4 @@ def _run(*command: str) -> subprocess.CompletedProcess[str]:
     except FileNotFoundError:
         raise Failed(f"{command[0]} is not installed on this host") from None
     except subprocess.TimeoutExpired:
-        raise Failed(f"{' '.join(command)} did not end within {_STOP_TIMEOUT:.0f} s") from None
+        raise Failed(f"{' '.join(command)} did not exit within {_STOP_TIMEOUT:.0f} s") from None

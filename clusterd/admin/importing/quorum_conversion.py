@@ -82,7 +82,11 @@ def _convert_device(edits: LineEdits, quorum: Section, votes: list[int]) -> int:
     if name == "lms" and len(votes) > 2:
         line = device.merged("net").line_of("algorithm")
         edits.note(
-            line, "with lms, half of the nodes can continue, but no longer fewer: they could lack the newest writes"
+            line,
+            (
+                "with lms, half of the nodes can continue, "
+                "but fewer than half no longer can, because they could lack the newest writes"
+            ),
         )
     wanted = balanced_votes(ALGORITHMS[name], votes)
     if values.get("votes") != str(wanted):

@@ -97,7 +97,7 @@ class ToCorosync(HostChangeover):
             findings.warn(f"the new value of {name} is omitted, because corosync would open that file as root")
         for name in old_config.list_new_rights(self.config.text, original):
             hint = f"if you have set it yourself, add it to {old_config.CONFIG} afterwards"
-            findings.warn(f"the new value of {name} is omitted, because it could give others root's rights", hint)
+            findings.warn(f"the new value of {name} is omitted, because it could give others root permissions", hint)
         if device_section.has_device(ConfigDraft(text)) and service.running_pid(self.paths) is not None:
             with findings.attempt(), Client(self.paths.socket, name="clusterctl") as client:
                 old_device.check_way_back(client, self.config, text)
@@ -125,7 +125,7 @@ class ToCorosync(HostChangeover):
         absent = [self.config.name_of(node) for node in sorted(options.votes.keys() - self.expected)]
         if absent and (options.waits_for_all or 2 * (votes + options.votes_of_device) <= options.configured_expected):
             text = f"corosync will not be quorate without {', '.join(absent)}, and this command will wait for that"
-            findings.warn(text, f"when it does, run corosync-quorumtool -e {votes} in another terminal")
+            findings.warn(text, f"while it waits, run corosync-quorumtool -e {votes} in another terminal")
 
     def find_differences(self, findings: Findings) -> None:
         """Refuse to undo the import if the nodes' configurations differ.

@@ -107,7 +107,7 @@ def _rehearse(changeover: HostChangeover, channel: Channel, findings: Findings, 
         return []
     if not operator.is_present or findings.problems or len(changeover.expected) <= 1:
         return drive.rehearse(changeover, channel, findings, _WAIT)
-    text = f"To compare this host with the others, run the same there within {_WAIT_FOR_PERSON:.0f} s"
+    text = f"To compare this host with the others, run the same command there within {_WAIT_FOR_PERSON:.0f} s"
     operator.note(f"{text}; Ctrl-C skips that.")
     return drive.rehearse(changeover, channel, findings, _WAIT_FOR_PERSON)
 
@@ -118,7 +118,7 @@ def _agree_on_key(changeover: HostChangeover, channel: Channel, operator: Operat
         operator.note(f"waiting for {', '.join(names)}: run `clusterctl import` there; {again}")
 
     def compare(fingerprint: str) -> None:
-        question = "If another node shows a different one, answer no on all nodes.\n"
+        question = "If another node shows a different fingerprint, answer no on all nodes.\n"
         question += "Are all 32 digits the same on every node?"
         operator.confirm(f"The fingerprint of the new key is\n\n    {fingerprint}\n\n{question}", in_person=True)
 
@@ -128,8 +128,8 @@ def _agree_on_key(changeover: HostChangeover, channel: Channel, operator: Operat
 def describe_waiting(target: Stack, waiting: drive.Waiting) -> list[str]:
     """Return lines that explain why this node is waiting, and what the administrator can do about it."""
     if waiting.opposed:
-        text = f"{', '.join(waiting.opposed)}: the command there works in the other direction"
-        text += "; run the same one on all nodes"
+        text = f"{', '.join(waiting.opposed)}: the command there is switching in the opposite direction"
+        text += "; run the same command on all nodes"
     elif waiting.other_key:
         text = f"{', '.join(waiting.other_key)}: corosync's key differs from that of this host"
         text += "; press Ctrl-C, copy one node's key to the others, and run the command again on all nodes"

@@ -84,7 +84,7 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
         raise Failed(text, f"to measure the network to a new host, run {_LISTEN_THERE} on it")
     asleep = {node["name"] for node in nodes if is_asleep(node)}
     if not (rows := [row for row in rows if row["name"] not in asleep]):
-        raise Failed("all other nodes sleep", suggest_waking(nodes))
+        raise Failed("all other nodes are asleep", suggest_waking(nodes))
     return _judge(rows, len(nodes), own, status["ring"].get("token_s"))
 
 

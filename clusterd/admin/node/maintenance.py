@@ -49,7 +49,7 @@ def set_maintenance(client: Client, wanted: str, *, on: bool, dry_run: bool, rep
             steps(changed[0])
         if on:
             if dependent := node_guests.find_dependent(client, name):
-                steps.warn(f"until `off`, no second node can take over the protected {label_list('guest', dependent)}")
+                steps.warn(f"while {name} is in maintenance, HA has no failover node for {label_list('VM', dependent)}")
             guests = node_guests.move_away(client, name, steps, stop=False, dry_run=dry_run)
         else:
             guests = node_guests.bring_back(client, name, steps, dry_run=dry_run)
@@ -69,9 +69,12 @@ def describe_remaining(result: Maintenance) -> str:
     """Name the guests that keep the command from being complete, and the next step. Return "" if there are none."""
     name, failed = result["node"], [one for one in result["guests"] if one["error"]]
     if not result["maintenance"] and failed:
-        guests = label_list("guest", [one["id"] for one in failed])
+        guests = label_list("VM", [one["id"] for one in failed])
         return f"{guests} cannot return to {name} ({describe_ways_out(failed)}; then run the command again)"
     if running := [one for one in failed if one["running"]]:
-        text = f"{label_list('guest', [one['id'] for one in running])} cannot move, and may still run on {name}"
+        text = (
+            f"{label_list('guest', [one['id'] for one in running])} cannot be migrated, "
+            f"and may still be running on {name}"
+        )
         return f"{text} ({describe_ways_out(running)}; then run the command again)"
     return ""

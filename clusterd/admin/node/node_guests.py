@@ -43,7 +43,7 @@ def move_away(client: Client, node: str, report: Report, *, stop: bool, dry_run:
     for manager in extensions.load_all("guests").values() if _list_guests(client, node) else ():
         found += manager.move_away(client, node, report, stop=stop, dry_run=dry_run)
     for vmid in sorted(_list_guests(client, node) - {one["id"] for one in found}):
-        error = Failed("clusterd does not manage it", "move it with the program that runs it")
+        error = Failed("clusterd does not manage it", "migrate it with the program that runs it")
         report.warn(f"guest {vmid}: {error.message}")
         found.append({"id": vmid, "node": node, "action": "stays", "running": True, "error": error.as_dict()})
     return found
@@ -84,14 +84,14 @@ def describe_running(client: Client, node: Node) -> str:
         for manager in extensions.load_all("guests").values() if guests else ():
             limits |= manager.read_longest_runs(client, node["id"])
     except ClientError:  # the files cannot be read
-        return f"if {name} is only cut off, it may still run guests"
+        return f"if {name} is only disconnected, it may still run guests"
     parts = []
     if protected := sorted(guests & limits.keys()):
         seconds = max(limits[vmid] for vmid in protected)
-        parts.append(f"the protected {label_list('guest', protected)} for up to {seconds:.0f} s without a majority")
+        parts.append(f"{label_list('VM', protected)} (HA) for up to {seconds:.0f} s without a majority")
     if others := sorted(guests - limits.keys()):
         parts.append(f"{label_list('guest', others)} without any time limit")
-    return f"if {name} is only cut off, it may still run {', and '.join(parts)}" if parts else ""
+    return f"if {name} is only disconnected, it may still run {', and '.join(parts)}" if parts else ""
 
 
 def lock(client: Client, node: Node, command: str) -> Lease:

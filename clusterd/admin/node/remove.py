@@ -159,7 +159,7 @@ def _check_removal(client: Client, node: responses.Node, even_online: bool, forc
         raise UsageError(f"{name} is this node, which cannot remove itself", "run clusterctl leave")
     quorum = client.quorum()
     if not quorum["quorate"]:
-        hint = "nothing was changed; if the missing nodes are lost for good, run clusterctl recover"
+        hint = "nothing was changed; if the missing nodes are permanently lost, run clusterctl recover"
         raise NoQuorum(f"the cluster cannot be changed from here: {quorum['reason']}", hint)
     if node["online"] and not even_online:
         raise Conflict(f"{name} is online", f"switch it off first, or run clusterctl node remove {name} --leave")
@@ -199,7 +199,7 @@ def check_guests(name: str, left: Leftovers, force: bool) -> None:
     Removing the node would leave the guests' configuration files without a node.
     """
     if left.guests and not force:
-        hint = "move them to other nodes first, or add --force to leave their files behind"
+        hint = "migrate them to other nodes first, or add --force to leave their files behind"
         raise Conflict(f"{name} has guests: {join_first(left.guests)}", hint)
 
 

@@ -83,8 +83,8 @@ def _check_dlm(client: Client) -> None:
 
 def _check_disk(client: Client, paths: NodePaths) -> None:
     """Raise Conflict if the daemon's disk is not writable, because the daemon could not start again after stopping."""
-    text = "this node cannot write to its disk, so it could not join again"
-    hint = "see `clusterctl status` for the cure; to restart anyway, run `clusterctl stop` and `clusterctl start`"
+    text = "this node cannot write to its disk, so it could not rejoin the cluster after a restart"
+    hint = "see `clusterctl status` for the fix; to restart anyway, run `clusterctl stop` and `clusterctl start`"
     if client.status()["store"]["state"] == "disk_error":
         raise Conflict(f"{text}; nothing was changed", hint)
     try:
@@ -135,7 +135,7 @@ def _find_reason_to_wait(client: Client) -> str:
     if other := _describe_restart(client, status):
         return other
     missing = find_missing(status, load_active_config(client, status["node"]["id"]).quorum)
-    return f"restarting this node now would cost the cluster its quorum: {', '.join(missing)}" if missing else ""
+    return f"the cluster would lose quorum if this node restarted now: {', '.join(missing)}" if missing else ""
 
 
 def _describe_restart(client: Client, status: Status) -> str:

@@ -47,7 +47,7 @@ def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: C
     """
     found = find_node(client, node)
     if found.get("mode") == "sleeping":  # a vote for a node that is off could cost the quorum
-        raise Conflict(f"{found['name']} sleeps", f"run `clusterctl node wake {found['name']}` first")
+        raise Conflict(f"{found['name']} is asleep", f"run `clusterctl node wake {found['name']}` first")
     present, results = config_edit.configured_votes(client, found["id"]), list[Reconfigured]()
 
     def describe(count: int) -> str:

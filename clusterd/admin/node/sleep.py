@@ -66,7 +66,7 @@ def sleep_node(
             recorder.warn(risk)
         guests = node_guests.move_away(client, name, recorder, stop=True, dry_run=True)
         _require_empty(name, guests, "then try again")
-        return describe_result(node, recorder, dry_run, guests, f"{name} would sleep")
+        return describe_result(node, recorder, dry_run, guests, f"{name} would be put to sleep")
     _ask(confirm, name, risks)
     with client.lease(LOCK, text=f"clusterctl node sleep {name}", wait=_TURN):
         wait_until(lambda: not others_under_way(client, node), _POWER_OFF, INTERVAL)
@@ -86,13 +86,15 @@ def sleep_node(
             _give_up_votes(client, node, facts)
         recorder(f"{name} has given up its vote")
         _wait_until_off(client, node)
-    return describe_result(node, recorder, dry_run, guests, f"{name} sleeps")
+    return describe_result(node, recorder, dry_run, guests, f"{name} is asleep")
 
 
 def _require_empty(name: str, guests: list[node_guests.GuestOutcome], then: str) -> None:
     """Raise Conflict if a guest may still run on the node. then: the end of the hint."""
     if stuck := [guest for guest in guests if guest["node"] == name and guest["running"]]:
-        text = f"{name} stays on, because {label_list('guest', [one['id'] for one in stuck])} may still run there"
+        text = (
+            f"{name} stays on, because {label_list('guest', [one['id'] for one in stuck])} may still be running there"
+        )
         raise Conflict(text, f"{node_guests.describe_ways_out(stuck)}; {then}")
 
 
@@ -102,12 +104,12 @@ def _check(client: Client, node: Node) -> WakeFacts:
     if not status["store"]["writable"]:
         raise NoQuorum(f"the cluster cannot be changed from here: {status['store']['reason']}")
     if node["id"] not in status["quorum"]["members"]:
-        hint = f"start it first, or take its vote with `clusterctl node set {name} --votes 0`"
-        raise Conflict(f"{name} is offline, so it cannot store that it sleeps", hint)
+        hint = f"start it first, or remove its vote with `clusterctl node set {name} --votes 0`"
+        raise Conflict(f"{name} is offline, so it cannot record that it is going to sleep", hint)
     for key in ("auto_tie_breaker", "last_man_standing", "allow_downscale"):
         if getattr(config.quorum, key):
             hint = f"run `clusterctl config set quorum.{key} 0`, and restart the nodes"
-            raise Conflict(f"no node can sleep with quorum.{key}, which decides quorum by rules of its own", hint)
+            raise Conflict(f"no node can sleep with quorum.{key}, because that option has its own quorum rules", hint)
     for problem in status["problems"]:
         if problem["code"] == "restart_needed":  # such a key is in force until the restart
             raise Conflict(f"no node can sleep yet: {problem['text']}", problem["fix"] or "")
@@ -134,7 +136,7 @@ def _find_risks(client: Client, node: Node) -> list[str]:
     if len(left) == 1:
         risks.append(f"Only {left[0]['name']} will have a current copy of the files: its disk must not fail.")
     if dependent := node_guests.find_dependent(client, node["name"]):
-        risks.append(f"The protection of {label_list('guest', dependent)} will end: no second node can take over.")
+        risks.append(f"HA will have no failover node for {label_list('VM', dependent)}.")
     return risks
 
 
@@ -146,12 +148,12 @@ def _require_enough_votes(client: Client, node: Node, then: str) -> None:
         return
     guests = sorted(protected)
     text = (
-        f"{node['name']} cannot sleep: only {plural(votes, 'vote')} would remain, and the protection (HA) of "
-        f"{label_list('guest', guests)} needs {_PROTECTING_VOTES}"
+        f"{node['name']} cannot sleep: only {plural(votes, 'vote')} would remain, and high availability (HA) for "
+        f"{label_list('VM', guests)} needs {_PROTECTING_VOTES}"
     )
-    commands = join_first([f"`clusterctl guest unprotect {vmid}`" for vmid in guests])
+    commands = join_first([f"`clusterctl ha remove {vmid}`" for vmid in guests])
     waking = suggest_waking(one for one in client.nodes()["nodes"] if one["name"] in protected.values())
-    raise Conflict(text, "; ".join(filter(None, [waking, f"to do without HA, run {commands}", then])))
+    raise Conflict(text, "; ".join(filter(None, [waking, f"to continue without HA, run {commands}", then])))
 
 
 def _ask(confirm: Callable[[str], None], name: str, risks: list[str]) -> None:
@@ -165,7 +167,11 @@ def _describe_cards(client: Client, name: str, facts: WakeFacts) -> str:
         return ""
     if off := [card.interface for card in facts.cards if card.wakes is False]:
         return f"wake-on-LAN is off on {name}: run `ethtool -s {off[0]} wol g` there, or use its power button later"
-    return f"no network card of {name} supports wake-on-LAN: it may need its power button" if facts.cards else ""
+    return (
+        f"no network interface of {name} supports wake-on-LAN: you may have to press its power button later"
+        if facts.cards
+        else ""
+    )
 
 
 def _step(node: Node, facts: WakeFacts) -> Edit:
@@ -186,7 +192,7 @@ def _give_up_votes(client: Client, node: Node, facts: WakeFacts) -> None:
     try:
         while not (change := _plan(client, step)).is_empty:
             if _read_facts(client, name).boot != facts.boot:
-                raise Conflict(f"{name} has rebooted meanwhile")
+                raise Conflict(f"{name} has rebooted in the meantime")
             config_edit.run_change(client, change)
             if plan_change(change.after, change.version + 1, step).is_empty:
                 return  # without another request, because this daemon may be the one that stops now
@@ -201,7 +207,7 @@ def _wait_until_off(client: Client, node: Node) -> None:
         if wait_until(lambda: not (now := find_node(client, name))["online"] or now["votes"], _POWER_OFF, INTERVAL):
             if is_asleep(find_node(client, name)):
                 return
-            raise Conflict(f"{name} was woken meanwhile", "try again")
+            raise Conflict(f"{name} was woken in the meantime", "try again")
     except NoDaemon:
         if node["local"]:
             return
@@ -220,5 +226,5 @@ def _wait_for_trial(client: Client) -> None:
 def _read_facts(client: Client, name: str) -> WakeFacts:
     facts = wait_until(lambda: WakeFacts.decode(read_value(client, wake_on_lan.KEY, name)), SETTLING, INTERVAL)
     if facts is None:
-        raise Conflict(f"clusterd on {name} is too old for sleeping nodes", "run `clusterctl update status`")
+        raise Conflict(f"clusterd on {name} is too old to support sleeping nodes", "run `clusterctl update status`")
     return facts

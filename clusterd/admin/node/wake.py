@@ -65,7 +65,7 @@ def wake_node(
         with node_guests.lock(client, node, "wake"):
             # The change of an interrupted `node sleep` outlives its lock, and may mark the node only now.
             if not wait_until(lambda: not client.config_text().get("pending"), deadline.left, INTERVAL):
-                text = f"{name} may still fall asleep: the nodes are voting on a change of the configuration"
+                text = f"{name} may still go to sleep: a configuration change is in progress"
                 raise OutcomeUnknown(text, "try again")
             if node["id"] not in read_config(client).sleeping:
                 guests = _bring_back(client, name, recorder)
@@ -94,8 +94,10 @@ def _wait_for_vote(
             if done not in recorder.steps:
                 recorder(done)
         if not deadline.sleep(INTERVAL):
-            hint = "run `clusterctl status`" if online else "press its power button; its vote then returns by itself"
-            state = "has not got its vote back" if online else "has not come online"
+            hint = (
+                "run `clusterctl status`" if online else "press its power button; its vote then returns automatically"
+            )
+            state = "has not regained its vote" if online else "has not come online"
             raise OutcomeUnknown(describe_delay(client, node) or f"{name} {state} within {timeout:g} s", hint)
 
 
@@ -113,7 +115,7 @@ def _has_woken(client: Client, node: Node) -> bool:
     """Return True if an online node has its votes. If it is still about to power off, call that off."""
     name = node["name"]
     if not wait_until(lambda: client.status()["store"]["writable"], SETTLING, INTERVAL):
-        raise NoQuorum(f"{name} is on, but its vote returns only in a cluster that can write")
+        raise NoQuorum(f"{name} is on, but it regains its vote only when the cluster is writable")
     mark = read_config(client).sleeping.get(node["id"])
     facts = WakeFacts.decode(read_value(client, wake_on_lan.KEY, name))
     if mark is not None and facts is not None and mark.boot == facts.boot:
@@ -128,7 +130,7 @@ def _send_packets(client: Client, node: Node) -> str:
     macs = configured_macs(client, name) or wake_on_lan.find_macs(" ".join(mark.macs if mark else ()))
     if not macs:
         hint = f"press its power button, or add the line `wakeonlan: MAC` to {node_config_path(name)}"
-        raise Conflict(f"the hardware address of {name} is unknown", hint)
+        raise Conflict(f"the MAC address of {name} is unknown", hint)
     if not (used := wake_on_lan.send(macs)):
         raise Conflict("this host has no network for wake-on-LAN", f"run the command on a node in {name}'s network")
     return f"sent wake-on-LAN to {join_names(macs)} on {join_names(used)}"

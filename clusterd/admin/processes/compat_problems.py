@@ -60,7 +60,10 @@ def _find_host_problems() -> Iterator[Problem]:
         holder = next(iter(holders.values()), None)
         if taken := next((name for name, found in holders.items() if found.uid), None):
             pid, uid = holders[taken]
-            text = f"process {pid} of user {uid} has taken the socket name {taken}, and can deceive root's programs"
+            text = (
+                f"process {pid} of user {uid} has taken the socket name {taken}, "
+                "and can deceive programs that run as root"
+            )
             fix = f"kill -9 {pid}" + (f" && systemctl restart {unit}" if _is_enabled(unit) else "")
             yield _warning(text, fix, code="compat_name_taken")
         elif holder is not None and "clusterd" not in _command_line(holder.pid):

@@ -96,7 +96,7 @@ def install(
     pages(str(target.at(target.prefix / "share/man")), programs)
     report(f"installed manual pages and completion for {', '.join(scripts)} in {target.prefix}/share")
     report(f"installed alert rules for Prometheus and a dashboard for Grafana in {target.prefix / SHARED}")
-    report("configured needrestart and unattended-upgrades to leave guests alone, and to restart one node at a time")
+    report("configured needrestart and unattended-upgrades not to restart guests, and to restart one node at a time")
     if target.staging:
         return
     if replaced_units.PROGRAM in programs and (units := replaced_units.replace_units()):

@@ -267,7 +267,7 @@ def _stop(paths: NodePaths, for_good: bool) -> None:
         if done.returncode:
             raise Failed(f"systemd could not stop clusterd: {done.stderr}", _READ_LOG)
         if pid is not None and Path(f"/proc/{pid}").exists():  # systemd has given up on it
-            text = f"clusterd (pid {pid}) cannot be killed, probably because it waits for a disk"
+            text = f"clusterd (pid {pid}) cannot be killed, probably because it is waiting for a disk"
             raise Failed(text, "it exits when that disk responds; check the kernel log")
         return
     for name in reversed(UNITS):

@@ -103,7 +103,7 @@ class StoppedNode:
         if pid is None:
             return None
         hint = f"check the disk of {self.files.state} and the kernel log; once it responds, run `clusterctl start`"
-        return Conflict(f"clusterd (pid {pid}) waits for a disk", hint)
+        return Conflict(f"clusterd (pid {pid}) is waiting for a disk", hint)
 
     def repair(self, found: list[Damage], *, dry_run: bool, report: Report) -> Repair:
         """Replace the damaged files, and start the daemon. The user must already have accepted any data loss.

@@ -68,7 +68,7 @@ def describe_removal(client: Client, result: Mapping[str, Any]) -> str:
 def describe_review(result: Mapping[str, Any]) -> str:
     """Return a line for each secret or setting that a removed node could have misused, with the command to check it."""
     name, review = result["node"]["name"], result["review"]
-    lines = [f"{name} could read and change everything. If it may be in the wrong hands, review or replace:"]
+    lines = [f"{name} had full access to the cluster. If that host may be compromised, review or replace:"]
     width = max(len(one["command"]) for one in review)
     for one in review:
         names = f": {join_first([each[:64] for each in one['names']])}" if one["names"] else ""

@@ -70,7 +70,7 @@ def check_no_corosync_cluster(paths: NodePaths) -> None:
     if programs.is_running(programs.PACEMAKER):
         raise Conflict("Pacemaker is running on corosync on this host", f"{hint} pacemaker corosync")
     if not old_config.is_package_default():
-        raise Conflict("this host is in a running cluster of corosync", f"{hint} corosync")
+        raise Conflict("this host is in a running corosync cluster", f"{hint} corosync")
 
 
 def standalone_config(paths: NodePaths) -> ClusterConfig | None:

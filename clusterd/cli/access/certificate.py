@@ -29,8 +29,9 @@ _node = click.option("--node", metavar="NODE", type=MEMBER, help="name, id or ad
 def set_(ui: Terminal, chain: str, key: str | None, node: str | None, dry_run: bool) -> None:
     """Install your own certificate for a node.
 
-    Clients that use one of its host names get this certificate at once. All others, such as joining hosts, still get
-    the one from the cluster's authority. You must renew it yourself; certbot can run this command as its deploy hook.
+    Clients that connect by one of the certificate's host names get it immediately. All other clients, such as joining
+    hosts, still get the certificate signed by the cluster's CA. You must renew your certificate yourself; certbot can
+    run this command as its deploy hook.
     """
     from clusterd.admin.access.certificate import set_certificate
 
@@ -59,7 +60,7 @@ def show(ui: Terminal, node: str | None) -> None:
 @_node
 @options.dry_run
 def remove(ui: Terminal, node: str | None, dry_run: bool) -> None:
-    """Remove a node's own certificate."""
+    """Remove your own certificate from a node."""
     from clusterd.admin.access.certificate import remove_certificate
 
     with ui.client() as client:
@@ -86,7 +87,7 @@ def _describe_node(found: NodeCertificates) -> str:
     lines = []
     if found["own"]:
         lines += [
-            f"{found['node']}: own certificate, for clients that use one of its host names",
+            f"{found['node']}: your own certificate, for clients that use one of its host names",
             *_describe(found["own"]),
         ]
     if found["problem"]:

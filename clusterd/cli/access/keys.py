@@ -62,22 +62,26 @@ def identity(ui: Terminal, config: str | None, dry_run: bool) -> None:
 
 @command
 @click.option("--force", is_flag=True, help="renew this node's certificate even if it is not due")
-@click.option("--new-authority", is_flag=True, help="also replace the CA, and thus all certificates")
+@click.option("--new-authority", is_flag=True, help="also replace the CA and all certificates")
 @click.option("--ssh", is_flag=True, help="also let root use SSH between the nodes")
 @click.option("-y", "--yes", is_flag=True, help="with --ssh: trust the new keys without asking")
 @options.dry_run
 def updatecerts(ui: Terminal, force: bool, new_authority: bool, ssh: bool, yes: bool, dry_run: bool) -> None:
     """Create missing certificates and renew expiring ones.
 
-    The daemon does this automatically once a day, and whenever nodes join or leave. clusterd does not use SSH, but
-    crmsh and Proxmox VE's migration do. For them, run `updatecerts --ssh` on every node, and then again to accept the
-    later keys.
+    The daemon does this automatically once a day, and whenever nodes join or leave.
+
+    clusterd does not use SSH, but crmsh and Proxmox VE's migration do. To set up SSH for them, run `updatecerts --ssh`
+    on every node. Then run it on the nodes a second time, to accept the keys that were added after the first run.
     """
     from clusterd.admin.access import keys
 
     def confirm_keys(new: list[str]) -> None:
         write_stderr("\n".join(["New SSH keys in the cluster's files:", *(f"  {key}" for key in new)]))
-        question = "Each login key becomes root on this host. Do they match `ssh-keygen -lf` on their hosts? (yes/no)"
+        question = (
+            "Each login key grants root access to this host. "
+            "Do the keys match `ssh-keygen -lf` on their hosts? (yes/no)"
+        )
         confirm(question, yes or dry_run)
 
     with ui.client() as client:

@@ -15,7 +15,7 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from clusterd.text import printable
 
-_token = argument("name", "name of the token, such as that of the program", NAME)
+_token = argument("name", "name of the token, such as the program's name", NAME)
 
 
 def _parse_days(text: str) -> float:
@@ -53,7 +53,7 @@ def create(ui: Terminal, name: str, role: Role, lifetime: float, dry_run: bool) 
 
 @command
 def list_(ui: Terminal) -> None:
-    """List the tokens of the HTTP API."""
+    """List the API tokens."""
     from clusterd.admin.access.accounts import list_tokens
 
     with ui.client() as client:
@@ -78,7 +78,7 @@ def list_(ui: Terminal) -> None:
 @_token
 @options.dry_run
 def remove(ui: Terminal, name: str, dry_run: bool) -> None:
-    """Remove a token of the HTTP API."""
+    """Remove an API token."""
     from clusterd.admin.access.accounts import remove_token
 
     with ui.client() as client:

@@ -37,7 +37,7 @@ role_option = click.option(
     metavar="ROLE",
     type=one_of("viewer", "admin"),
     default="viewer",
-    help="viewer (default) may only read, admin may change",
+    help="viewer (read-only, the default) or admin",
 )
 _user = argument("name", "name of the user", NAME)
 _password_file = options.secret_file("password", "the password")

@@ -27,10 +27,11 @@ if TYPE_CHECKING:
 def web(ui: Terminal, address: str | None) -> None:
     """Print a link that opens the web interface.
 
-    The link logs in one browser as administrator, within ten minutes. It works
-    without a password and without quorum. The web interface uses TCP port 8006.
-    On a host that is not in a cluster, the link opens a page that creates or joins
-    one. The page uses TCP port 8007, and is open for ten minutes or until Ctrl-C.
+    The link logs in one browser as administrator, and is valid for ten minutes. It works without a password and without
+    quorum. The web interface uses TCP port 8006.
+
+    On a host that is not in a cluster, the link opens a page where you can create or join a cluster. That page uses TCP
+    port 8007, and stays open for ten minutes or until you press Ctrl-C.
     """
     if _needs_setup(ui):
         _open_setup_page(ui, address)
@@ -72,7 +73,7 @@ def _explain(page: OpenPage) -> str:
             "This host is not in a cluster. Open the link in a browser to create or join one.",
             f"It works for one browser, and stays open for {IDLE / 60:.0f} minutes. To close it, press Ctrl-C.",
             "",
-            "The browser warns about the temporary certificate. It has this fingerprint:",
+            "The browser will warn about the temporary certificate, which has this fingerprint:",
             f"  {':'.join(pairs[:16])}:",
             f"  {':'.join(pairs[16:])}",
             *(f"\n!!  {warning}" for warning in page["warnings"]),

@@ -11,15 +11,14 @@ from clusterd.cli.terminal import Terminal
 
 
 @command
-@argument("line", "a whole command line, in quotes; default: the configured ones", nargs=-1, required=False)
+@argument("line", "a command line in quotes; default: all configured heuristics", nargs=-1, required=False)
 @options.yes
 @options.dry_run
 def allow(ui: Terminal, line: tuple[str, ...], yes: bool, dry_run: bool) -> None:
     """Let this host run the arbiter's heuristics.
 
-    Run this as root on each node. A heuristic can read the node's keys, so it runs
-    only if its command line is in /etc/clusterd-heuristics. To withdraw one, delete
-    its line there.
+    Run this as root on each node. A heuristic can read the node's keys, so it runs only if its command line is listed
+    in /etc/clusterd-heuristics. To revoke the permission, delete the heuristic's line from that file.
     """
     from clusterd.admin.arbiter import allow as heuristics
     from clusterd.state.node_paths import node_paths

@@ -14,10 +14,10 @@ from clusterd.text import printable
 @options.yes
 @options.dry_run
 def remove(ui: Terminal, yes: bool, dry_run: bool) -> None:
-    """Continue without an arbiter.
+    """Remove the arbiter from this cluster.
 
     Before another cluster with the same name can use the arbiter, run
-    `clusterd-qnetd forget NAME` on its host.
+    `clusterd-qnetd forget NAME` on the arbiter's host.
     """
     from clusterd.admin.arbiter.remove import remove_arbiter
 

@@ -51,7 +51,7 @@ def setup(
     yes: bool,
     dry_run: bool,
 ) -> None:
-    """Let an arbiter on another host vote for this cluster.
+    """Set up an arbiter on another host for this cluster.
 
     First run `clusterd-qnetd invite` on the arbiter's host. This command then asks
     for the token. All nodes must be online. If a step fails, everything is rolled

@@ -66,9 +66,9 @@ def _connection(device: QuorumDevice) -> Text:
 
 def _vote(answer: Status, device: QuorumDevice) -> Text:
     if device["casting"]:
-        return Text("for this part of the cluster", GOOD)
+        return Text("for this partition", GOOD)
     reason = missing_vote(answer, device)
-    return Text("not for this part", BAD).append(f": {reason}" if reason else "", "default")
+    return Text("not for this partition", BAD).append(f": {reason}" if reason else "", "default")
 
 
 def _node_table(answer: Status) -> Table:

@@ -30,11 +30,10 @@ def backup(
 ) -> None:
     """Write an encrypted backup of the cluster to a file.
 
-    A backup has all that a new host needs to start the cluster again: the
-    files of /etc/pve at one revision, and corosync.conf. By default, it is
-    encrypted for the keys in /etc/clusterd/backup-keys; without that file,
-    the command asks for a passphrase. For a daily backup, add this file and
-    run systemctl enable --now clusterd-backup.timer
+    A backup contains everything that a new host needs to start the cluster again: the files in /etc/pve at one
+    revision, and corosync.conf. By default, the backup is encrypted for the public keys in /etc/clusterd/backup-keys.
+    If that file does not exist, the command asks for a passphrase. For a daily backup, create that file and run
+    `systemctl enable --now clusterd-backup.timer`.
     """
     from clusterd.admin.backup.backup import Protection, export_backup, write_backup
 

@@ -60,9 +60,8 @@ def restore(
 ) -> int:
     """Restore a cluster, or some of its files, from a backup.
 
-    In a running cluster, this replaces the files that differ, after a question.
-    It skips private files, keys and rights unless PATH is the file itself. On a
-    new host, it starts a cluster of one node, without arbiter or running guests.
+    In a running cluster, asks and then replaces the files that differ. Private files, keys and permissions are skipped
+    unless PATH names the file itself. On a new host, starts a one-node cluster, with no arbiter and no running guests.
     """
     from clusterd.admin.backup.restore import RestoreOptions, restore_backup
     from clusterd.state.node_paths import node_paths

@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 @options.links
 @click.option("--nodeid", metavar="ID", type=number(1, 65535), help="this node's id; default: 1")
 @click.option("--votes", metavar="V", type=number(1, 65535), help="this node's votes; default: 1")
-@click.option("--site", metavar="NAME", type=Value(names.site_name), help="this node's room or town")
+@click.option(
+    "--site", metavar="NAME", type=Value(names.site_name), help="this node's site, such as a room or a data center"
+)
 @options.secret_file("password", "the cluster password")
 @options.dry_run
 @options.config
@@ -45,9 +47,9 @@ def create(
 ) -> None:
     """Create a cluster with this host as its first node.
 
-    Without --link0, the command uses the address of the host's name or the host's only address, or asks for one. The
-    link with the highest priority, or else the lowest number, is used first. Leave the password empty to admit nodes
-    only with one-time tokens. If the command is interrupted, run it again.
+    Without --link0, the command uses the address that the host name resolves to, or the host's only address, or asks
+    you. The link with the highest priority is used first; among equals, the one with the lowest number. With an empty
+    password, nodes can join only with one-time tokens. If interrupted, run the command again.
     """
     from clusterd.admin.cluster.membership import NodeOptions
 
@@ -92,7 +94,7 @@ def _ask_for_address(reason: str, choices: Sequence[InterfaceAddress]) -> str:
     rows = [f"  {index}  {one.ip} ({one.interface})" for index, one in enumerate(choices, 1)]
     write_stderr("\n".join([f"{reason[0].upper()}{reason[1:]}. Its addresses are:", *rows]))
     known = {str(index): one.ip for index, one in enumerate(choices, 1)} | {one.ip: one.ip for one in choices}
-    while answer := steps.ask(f"At which one should other nodes reach this host? (1 to {len(choices)})"):
+    while answer := steps.ask(f"Which address should other nodes use to reach this host? (1 to {len(choices)})"):
         if answer in known:
             return known[answer]
     return ""

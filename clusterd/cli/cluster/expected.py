@@ -16,8 +16,9 @@ from clusterd.cli.values import number
 def expected(ui: Terminal, votes: int, dry_run: bool) -> None:
     """Set the number of expected votes.
 
-    Use this if the cluster has permanently lost nodes. Make sure that they are switched off; otherwise, two parts could
-    be quorate at the same time. The number rises again when nodes join.
+    Use this to regain quorum if the cluster has permanently lost nodes. Make sure that those nodes are powered off;
+    otherwise, two partitions could be quorate at the same time (split brain). The expected votes rise again when nodes
+    join.
     """
     with ui.client() as client:
         verdict, differs = set_expected(client, votes, dry_run)

@@ -32,7 +32,7 @@ _COPY_TOKEN = "copy the whole token from `clusterctl node invite`"
 @click.option("--fingerprint", metavar="FP", help="certificate fingerprint of ADDR; default: prompt")
 @click.option("--nodeid", metavar="ID", type=number(1, 65535), help="this node's id; default: the lowest free one")
 @click.option("--votes", metavar="V", type=number(0, 65535), help="this node's votes; default: 1")
-@click.option("--site", metavar="NAME", type=Value(site_name), help="this node's room or town")
+@click.option("--site", metavar="NAME", type=Value(site_name), help="this node's site, such as a room or a data center")
 @click.option("--force", is_flag=True, help="join despite clock differences or a poor network")
 @options.dry_run
 @options.config
@@ -55,8 +55,9 @@ def join(
 ) -> None:
     """Add this host to an existing cluster.
 
-    It asks for a token from `node invite`, or the cluster's password and code. A failure or an interrupt rolls
-    everything back. Guests and storages come along; other files are quarantined (`fs discarded`).
+    Asks for a token from `node invite`, or the cluster password (and TOTP code). The host keeps its guests and
+    storages; its other files are quarantined (see `fs discarded`). If the join fails or is interrupted, everything is
+    rolled back.
     """
     from clusterd.admin.cluster.membership import NodeOptions
 
@@ -138,7 +139,7 @@ class Questions:
             raise Denied(
                 f"cannot verify the certificate of {member.address} without a terminal: "
                 f"its fingerprint is {fingerprint}",
-                "compare it with the one that `clusterctl join-info` prints on that host, then pass it with "
+                "compare it with the fingerprint that `clusterctl join-info` prints on that host, then pass it with "
                 "--fingerprint; or use a join token",
             )
         shown = f"The certificate of {member.address} has this fingerprint:\n  {wrap_fingerprint(fingerprint, 2)}"

@@ -13,7 +13,7 @@ from clusterd.text import join_first
 
 
 @command
-@click.option("--alone", is_flag=True, help="do not contact other nodes; run `node remove` on one later")
+@click.option("--alone", is_flag=True, help="do not contact other nodes; run `node remove` on a member later")
 @click.option("--force", is_flag=True, help="leave even if this node has guests")
 @options.yes
 @options.dry_run
@@ -24,8 +24,8 @@ def leave(
 ) -> None:
     """Remove this host from its cluster.
 
-    The host becomes standalone: it deletes its cluster keys, but keeps its files and can change them. It can then join
-    any cluster. Disconnect shared storage first, because two clusters must never use the same storage.
+    The host becomes standalone: it deletes its cluster keys, but keeps its files, which remain writable. The host can
+    then join any cluster. Disconnect shared storage first, because two clusters must never use the same storage.
     """
     from clusterd.admin.cluster.leave import leave_cluster
     from clusterd.state.node_paths import node_paths
@@ -47,9 +47,9 @@ def leave(
         lines = ["", f"{name} is standalone now. To add it to a cluster, run: clusterctl join ADDR"]
         if others:
             shown = join_first([node_folder(other) for other in others], 4)
-            lines.append(f"It still has the other nodes' files, which you can remove: {shown}")
+            lines.append(f"This host still has the other nodes' files, which you can remove: {shown}")
         if alone:
-            lines.append(f"The cluster still lists it. On a member, run: clusterctl node remove {name}")
+            lines.append(f"The cluster still lists this host. On a member, run: clusterctl node remove {name}")
         return "\n".join(lines)
 
     ui.print_answer(result, human)

@@ -66,7 +66,7 @@ def _past_time(text: str) -> float:
 @click.option(
     "--until", metavar="TIME", type=Value(_past_time), help="show only entries before this time, such as 16:00"
 )
-@click.option("-f", "--follow", is_flag=True, help="continue with each new entry until Ctrl-C")
+@click.option("-f", "--follow", is_flag=True, help="keep printing new entries until Ctrl-C")
 @click.option("--write", "text", metavar="TEXT", help="add an entry instead of showing the log")
 @click.option("--tag", metavar="TAG", default="note", help="with --write: program name; default: note")
 @click.option(
@@ -85,12 +85,12 @@ def log(
     tag: str,
     priority: int,
 ) -> None:
-    """Show the history of the cluster, with the newest entry last.
+    """Show the cluster log, with the newest entry last.
 
-    The log is identical on all nodes and survives a power cut. It keeps the newest 128 KiB of each node. One node
-    reports `membership` and `quorum` for all, each node its own `link` and `store`. `admin` shows changes by
-    administrators. TIME is a time of today, a date, both ("2026-12-24 16:00"), or a duration before now (30m, 2h,
-    7d). With --json, the newest entry is the first.
+    The log is identical on all nodes, survives a power failure, and keeps the newest 128 KiB from each node. One node
+    logs `membership` and `quorum` for the whole cluster; each node logs its own `link` and `store` entries. `admin`
+    shows changes by administrators. TIME is a time of day, a date, both ("2026-12-24 16:00"), or an age (30m, 2h, 7d).
+    With --json, the newest entry comes first.
     """
     if text is not None:
         with ui.client() as client:

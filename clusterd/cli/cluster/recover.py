@@ -29,15 +29,14 @@ if TYPE_CHECKING:
 def recover(ui: Terminal, dry_run: bool, yes: int | None) -> int:
     """Resume operation after nodes or their files were lost.
 
-    Run this on the node whose files you want to keep. It shows the remaining nodes
-    and asks for confirmation. It then lowers the expected votes, makes this node's
-    files authoritative and removes the missing nodes. The missing nodes must be
-    switched off and stay off until they are reinstalled. If the command is
-    interrupted, run it again to continue. If two histories conflict, this node's is
-    kept and the other is quarantined. If this node's store is damaged, all that is
-    readable in it is kept, and the command says what may be missing. If clusterd
-    cannot start because another file is damaged, the command repairs it and starts
-    clusterd.
+    Run this on the node whose files you want to keep. The command shows the remaining nodes and asks for confirmation.
+    It then lowers the expected votes, makes this node's files authoritative and removes the missing nodes. The missing
+    nodes must be powered off and stay off until they are reinstalled. If the command is interrupted, run it again to
+    continue.
+
+    If the files have two conflicting histories, this node's history is kept and the other is quarantined. If this
+    node's store (its local database) is damaged, everything readable is kept, and the command says what may be missing.
+    If clusterd cannot start because another file is damaged, the command repairs that file and starts clusterd.
     """
     result, summary, status = workflow.recover(
         ui.client, ui.stopped_node, _Operator(ui, yes), dry_run=dry_run, report=ui

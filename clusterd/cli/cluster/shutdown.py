@@ -26,9 +26,11 @@ from clusterd.control.codes import MAX_SHUTDOWN, MIN_SHUTDOWN
 def shutdown(ui: Terminal, timeout: int, yes: bool, dry_run: bool) -> int:
     """Stop all guests, then power off all hosts.
 
-    Guests shut down in the reverse of their start-up order, and none moves. After the next boot, they start as after a
-    power failure. The command needs no quorum, and asks only at a terminal, so a UPS can call it. Once begun, a
-    shutdown cannot be cancelled. Exits with 1 if a host may still be on.
+    Guests shut down in reverse start-up order, and are not migrated. After the next boot, they start as they would
+    after a power failure.
+
+    The command does not need quorum, and asks for confirmation only at a terminal, so UPS software can call it. A
+    shutdown cannot be cancelled once it has begun. Exits with 1 if a host may still be powered on.
     """
     from clusterd.admin.cluster.shutdown import shut_down
 

@@ -30,8 +30,10 @@ _POLL_INTERVAL = 0.05  # seconds, for wait-quorum
 def status(ui: Terminal, verbose: bool) -> int:
     """Show the cluster's state and all its problems.
 
-    The first line says whether the cluster is quorate, and which nodes may still fail. Problems follow, worst first.
-    Exits 0 if the daemon responds, even without quorum. In scripts, use `clusterctl quorum` instead.
+    The first line says whether the cluster is quorate, and which node failures it can still survive. Problems follow,
+    the most serious first.
+
+    Exits 0 if the daemon responds, even without quorum. To test for quorum in a script, use `clusterctl quorum`.
     """
     with ui.client() as client:
         answer = full_status(client)
@@ -104,11 +106,11 @@ def wait_quorum(ui: Terminal, timeout: float | None) -> int:
 
 
 @command
-@click.option("-f", "--follow", is_flag=True, help="continue with each new event until Ctrl-C")
+@click.option("-f", "--follow", is_flag=True, help="keep printing new events until Ctrl-C")
 def events(ui: Terminal, follow: bool) -> int:
     """Print membership, quorum, link, store and config events.
 
-    The daemon keeps the latest 200 events in memory. Its log has older events, except brief interruptions.
+    The daemon keeps the latest 200 events in memory. Older events, except brief interruptions, are in its log.
     """
     if follow:
         return _follow_events(ui)

@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 def status(ui: Terminal) -> int:
     """Show the version of each node, and which to update next.
 
-    For each node, shows the version that it runs or last reported, and since when. Also shows the highest feature level
-    of the store that it supports, and whether the other nodes keep quorum while it restarts. New features become
-    active when all nodes support them. Exits 0.
+    For each node, shows the version that the node runs or last reported, and since when. Also shows the highest feature
+    level of the store that the node supports, and whether the other nodes keep quorum while it restarts. New features
+    become active when all nodes support them. Exits 0.
     """
     with ui.client() as client:
         report = check_update(client)

@@ -30,8 +30,8 @@ def show(ui: Terminal) -> None:
 def get(ui: Terminal, key: str) -> None:
     """Print the value of a key in corosync.conf.
 
-    If the key is not set, this prints its default, with a note on stderr. Nodes and links have their numbers in the
-    key, as in nodelist.node.1.name and totem.interface.0.mcastport.
+    If the key is not set, this prints its default, with a note on stderr. To select a node or a link, put its number in
+    the key, as in nodelist.node.1.name and totem.interface.0.mcastport.
     """
     from clusterd.admin.config.get import read_setting
 

@@ -36,9 +36,9 @@ def _complete_id(ui: Terminal, typed: str) -> list[str]:
     required=False,
 )
 @argument("given", "print this file", metavar="PATH", required=False, nargs=-1)
-@click.option("--restore", is_flag=True, help="restore each PATH unless it exists in the tree")
+@click.option("--restore", is_flag=True, help="restore each PATH unless it exists in /etc/pve")
 @click.option("--all", "everything", is_flag=True, help="restore all files under ID")
-@click.option("--overwrite", is_flag=True, help="also replace files that differ in the tree")
+@click.option("--overwrite", is_flag=True, help="also replace files that differ in /etc/pve")
 @click.option("--to", metavar="DIR", type=LOCAL_FILE, help="copy each PATH, or everything, to a new local directory")
 def discarded(
     ui: Terminal,
@@ -54,7 +54,7 @@ def discarded(
 
     Files are quarantined when a merge or a join replaces them. They are read from
     this host's disk, so run this as root or as the daemon's user. Restoring a
-    directory restores its contents and never removes files. Exits 6 if the tree
+    directory restores its contents and never removes files. Exits 6 if /etc/pve
     contains a different version of a file, which is then kept.
     """
     from clusterd.admin.files.restore import restore_quarantined
@@ -107,7 +107,7 @@ def _render_entries(rows: list[QuarantinedEntry]) -> Any:
 
     different = [row for row in rows if row["present"] != "same"]
     same = len(rows) - len(different)
-    footer = f"{plural(same, 'entry is', 'entries are')} identical in the current tree" if same else ""
+    footer = f"{plural(same, 'entry is', 'entries are')} identical in /etc/pve" if same else ""
     return render.quarantined_entries(different, footer) if different else footer or "empty"
 
 

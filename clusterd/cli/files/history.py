@@ -20,9 +20,8 @@ from clusterd.text import printable
 def log(ui: Terminal, path: str, limit: int) -> None:
     """Show who changed a file or directory, and when.
 
-    Also works for removed and renamed files. Each node records the changes that it
-    applies, for 30 days and up to 256 MiB, so nodes may know different parts of the
-    past. A note shows where changes may be missing.
+    Also works for removed and renamed files. Each node records the changes that it applies, and keeps them for 30 days,
+    up to 256 MiB. The history may therefore differ between nodes. A note shows where changes may be missing.
     """
     from clusterd.admin.files.history import list_changes
 
@@ -61,10 +60,9 @@ def diff(ui: Terminal, path: str, revision: int | None, to: int | None) -> None:
 def restore(ui: Terminal, path: str, revision: int | None) -> int:
     """Restore a deleted file, or an earlier version.
 
-    Without --revision, PATH must have been deleted, and its last version returns.
-    The version is written as a new revision. In a directory, files that did not
-    exist then are kept, and private files, keys, rights and locks are skipped. If a
-    file is changed at the same time, the change is kept (exit 6).
+    Without --revision, PATH must have been deleted, and its last version is restored. The restored version is written
+    as a new revision. When you restore a directory, files that were created later are kept, and private files, keys,
+    permissions and locks are skipped. If a file is changed during the restore, that change is kept (exit 6).
     """
     from clusterd.admin.files.history import restore_version
 

@@ -74,7 +74,7 @@ _timeout = click.option(
 )
 @click.option("--arbiter", is_flag=True, help="start an arbiter beside the nodes")
 @click.option(
-    "--with", "services", metavar="SERVICE", multiple=True, help="run a further service on each node, such as guests"
+    "--with", "services", metavar="SERVICE", multiple=True, help="run an extra service on each node, such as guests"
 )
 @click.option("--no-wait", is_flag=True, help="do not wait for the cluster to form")
 @_timeout
@@ -94,8 +94,8 @@ def up(
 ) -> None:
     """Start a cluster of N nodes and wait until it is ready.
 
-    More than 32 nodes get a token timeout of 20 s and no real-time priority. They need about 100 MiB each, and minutes
-    to start: add --timeout 300.
+    A lab with more than 32 nodes gets a token timeout of 20 s and no real-time priority. Its nodes need about 100 MiB
+    each and take minutes to start, so add --timeout 300.
     """
     started = time.monotonic()
     deadline = started + timeout
@@ -209,7 +209,7 @@ def heal(ui: Terminal, a: str | None, b: str | None, link: int | None, one_way: 
 @command
 @argument("a", _SIDE, _NODES)
 @argument("b", _SIDE, _NODES)
-@argument("ms", "round trip in milliseconds; 0 ends the delay", number(0, round(MAX_LAB_DELAY * 1000)))
+@argument("ms", "round trip in milliseconds; 0 removes the delay", number(0, round(MAX_LAB_DELAY * 1000)))
 def delay(ui: Terminal, a: str, b: str, ms: int) -> None:
     """Delay all datagrams between nodes, as if they were far apart."""
     lab = layout.load_existing(ui.lab_name)

@@ -30,7 +30,7 @@ def hold(ui: Terminal, name: str) -> int:
     ctdb runs this command if the section [cluster] of ctdb.conf has the line
     `cluster lock = !/usr/bin/clusterctl lock ctdb NAME`. It prints 0 if it has the
     lock, 1 if the lock is taken, or 3 after an error. It holds the lock until it
-    receives SIGTERM, its parent ends, or the lock is lost.
+    receives SIGTERM, its parent exits, or the lock is lost.
     """
     with contextlib.ExitStack() as stack:
         try:
@@ -57,4 +57,4 @@ def _open_parent() -> int:
     if pid > _INIT:  # init adopts orphans, and never ends
         with contextlib.suppress(ProcessLookupError):
             return kernel.open_process(pid)
-    raise Failed("the process that started this command has ended")
+    raise Failed("the process that started this command has exited")

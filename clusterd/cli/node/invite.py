@@ -23,8 +23,8 @@ from clusterd.text import parse_duration
 def invite(ui: Terminal, ttl: float | None, dry_run: bool) -> None:
     """Create a one-time token for adding a host.
 
-    On the new host, run `clusterctl join ADDR`, where ADDR is this node's address, and enter the token. It also
-    verifies the certificate, so you do not have to compare fingerprints.
+    On the new host, run `clusterctl join ADDR`, where ADDR is this node's address, and enter the token. The token also
+    verifies this node's certificate, so you do not have to compare fingerprints.
     """
     from clusterd.admin.cluster import join_info
     from clusterd.admin.node.invite import create_token
@@ -46,7 +46,9 @@ def invite(ui: Terminal, ttl: float | None, dry_run: bool) -> None:
 
 @command
 @click.option("--address", metavar="ADDR", help="address at which hosts reach this node; default: link 0")
-@click.option("--port", metavar="N", type=number(1, 65535), help="port of clusterd-web; default: this host's usual one")
+@click.option(
+    "--port", metavar="N", type=number(1, 65535), help="port of clusterd-web; default: the port used on this host"
+)
 def info(ui: Terminal, address: str | None, port: int | None) -> None:
     """Print the connection details for adding a host.
 
@@ -77,7 +79,7 @@ def info(ui: Terminal, address: str | None, port: int | None) -> None:
 def password(ui: Terminal, password_file: str | None, remove: bool, dry_run: bool) -> None:
     """Set the cluster's password.
 
-    It admits new nodes, and logs in to the web interface as `admin`.
+    The password is used to add new nodes, and to log in to the web interface as `admin`.
     """
     from clusterd.admin.node.invite import remove_password, set_password
 

@@ -14,11 +14,13 @@ from clusterd.cli.values import MEMBER, one_of
 @argument("state", "on or off", one_of("on", "off"), metavar="on|off")
 @options.dry_run
 def maintenance(ui: Terminal, node: str, state: str, dry_run: bool) -> int:
-    """Move a node's guests away, or bring them back.
+    """Put a node into maintenance, or take it out.
 
-    While maintenance is on, no guest is moved to the node, restarted on it after a failure, or created there. The node
-    keeps its vote. A guest that cannot move stays as it is. The command exits with 1 if such a guest may be running,
-    or if one cannot return. Run it again to continue.
+    `on` migrates the node's guests to other nodes, and `off` migrates them back. While the node is in maintenance, no
+    guest is migrated to it, restarted on it after a failure, or created on it. The node keeps its vote.
+
+    A guest that cannot be migrated is left as it is. The command exits with 1 if such a guest may be running, or if a
+    guest cannot be migrated back. Run the command again to continue.
     """
     from clusterd.admin.node.maintenance import describe_remaining, set_maintenance
     from clusterd.cli.hints import adapt_commands

@@ -23,8 +23,8 @@ from clusterd.client import UsageError
 def rename(ui: Terminal, node: str, new: str, dry_run: bool) -> None:
     """Rename a node.
 
-    Its files move to nodes/NEW; storages, replication jobs and placement rules get the new name.
-    Then rename the host to match. If the command is interrupted, run it again.
+    The node's files move to nodes/NEW. Storages, replication jobs and affinity rules are updated with the new name.
+    Afterwards, change the host name to match. If the command is interrupted, run it again.
     """
     from clusterd.admin.node.rename import rename_node
 

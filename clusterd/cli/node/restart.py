@@ -16,11 +16,11 @@ _WAIT = Value(lambda text: None if text == "never" else SECONDS.parse(text))
 def restart(ui: Terminal, wait: float | None) -> None:
     """Restart this node's services, if quorum allows.
 
-    Run it on all nodes at once, for example after an update: they restart one
-    after the other, and only while the remaining nodes keep quorum. If a missing
-    node makes that impossible, the command waits for it: with `--wait never`,
-    without a limit, as the Debian package does after an upgrade. While DLM runs
-    on this node, it exits with 6. If a service does not come back, it exits with 1.
+    You can run this on all nodes at once, for example after an update. The nodes then restart one after the other, and
+    only while the remaining nodes keep quorum. If a missing node makes that impossible, the command waits for that
+    node. With `--wait never` it never gives up; the Debian package uses this after an upgrade.
+
+    Exits with 6 if DLM is running on this node, and with 1 if a service does not start again.
     """
     from clusterd.admin.node.restart import restart_node
     from clusterd.cli.processes.this_host import checked_paths

@@ -24,7 +24,9 @@ _link = click.option("--link", metavar="K", type=number(0, 7), help="the link of
 @click.option("--votes", metavar="V", type=_VOTES, help="number of votes, 0 or more")
 @click.option("--address", metavar="ADDR", help="new address; the node must already have it")
 @_link
-@click.option("--site", metavar="NAME", type=Value(names.site_name), help="room or town of the node; '' for none")
+@click.option(
+    "--site", metavar="NAME", type=Value(names.site_name), help="the node's site, such as a room; '' for none"
+)
 @options.dry_run
 @confirmed_change
 def set_(
@@ -32,7 +34,7 @@ def set_(
 ) -> None:
     """Change a node's votes, site or address.
 
-    Votes change one at a time, so that two parts can never both be quorate.
+    Votes are changed one at a time, so that two partitions can never both be quorate (split brain).
     """
     from clusterd.admin.node import set as workflow
 

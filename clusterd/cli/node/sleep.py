@@ -10,15 +10,18 @@ from clusterd.cli.values import MEMBER
 
 
 @command
-@argument("node", "name, id or address of the node; default: this one", MEMBER, required=False)
+@argument("node", "name, id or address of the node; default: this node", MEMBER, required=False)
 @options.yes
 @options.dry_run
 def sleep(ui: Terminal, node: str | None, yes: bool, dry_run: bool) -> None:
-    """Give up a node's vote, and power it off.
+    """Power a node off, and remove its vote until it wakes.
 
-    Moves or stops its guests, and takes its vote away first. So three nodes can go down to one, which keeps writing.
-    The last node with a vote cannot sleep, and three votes must remain while guests are protected. Asks first if one
-    copy of the files would be left, or if no second node could run a protected guest.
+    The command first migrates or stops the node's guests, and then removes the node's vote. A three-node cluster can
+    thus shrink to one node and stay writable.
+
+    The last node with a vote cannot sleep. If there are high availability (HA) guests, three votes must remain. The
+    command asks for confirmation if only one copy of /etc/pve would be left, or if an HA guest would have no node to
+    fail over to.
     """
     from clusterd.admin.node.sleep import sleep_node
 
@@ -27,4 +30,4 @@ def sleep(ui: Terminal, node: str | None, yes: bool, dry_run: bool) -> None:
         result = sleep_node(
             client, node, confirm=lambda text: confirm(f"{text} (yes/no)", yes), dry_run=dry_run, report=ui
         )
-    ui.print_answer(result, lambda: next(iter(result["changed"]), f"{result['name']} already sleeps"))
+    ui.print_answer(result, lambda: next(iter(result["changed"]), f"{result['name']} is already asleep"))

@@ -19,9 +19,10 @@ from clusterd.text import label_list
 def wake(ui: Terminal, node: str, timeout: float) -> int:
     """Wake a sleeping node, and bring its guests back.
 
-    Sends wake-on-LAN, so run it in that node's network. The vote returns by itself once the node has caught up, also if
-    you press its power button instead. This command also undoes an unfinished `node sleep`. Exits with 1 if a guest
-    cannot return.
+    The command sends a wake-on-LAN packet, so run it on a node in the same network. The node gets its vote back
+    automatically once it has caught up, even if you press its power button instead.
+
+    This command also undoes an unfinished `node sleep`. Exits with 1 if a guest cannot return to the node.
     """
     from clusterd.admin.node.node_guests import describe_ways_out
     from clusterd.admin.node.wake import wake_node
@@ -32,7 +33,7 @@ def wake(ui: Terminal, node: str, timeout: float) -> int:
         result = wake_node(client, node, timeout=timeout, switch_on=switch_on, report=ui)
     ui.print_answer(result, lambda: next(iter(result["changed"]), f"{result['name']} is already awake"))
     if failed := [one for one in result["guests"] if one["error"]]:
-        text = f"{label_list('guest', [one['id'] for one in failed])} cannot return to {result['name']}"
+        text = f"{label_list('VM', [one['id'] for one in failed])} cannot return to {result['name']}"
         print_error(text, adapt_commands(ui, f"{describe_ways_out(failed)}; then run the command again"))
     return int(bool(failed))
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @command
 def status(ui: Terminal) -> None:
-    """List connected programs, and why others are refused.
+    """List connected programs, and why others were refused.
 
     This covers programs such as Pacemaker, which use this node through clusterd-compat.
     """

@@ -410,7 +410,7 @@ def test_a_mount_that_does_not_respond(tmp_path: Path, monkeypatch: pytest.Monke
     over.set()
     assert (shown(found)["state"], shown(found)["message"]) == (
         "problem",
-        "/etc/pve is mounted, but clusterd-mount does not respond",
+        "/etc/pve is mounted, but clusterd-mount is not responding",
     )
 
 

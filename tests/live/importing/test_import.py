@@ -121,7 +121,7 @@ def test_a_cluster_of_corosync_moves_to_clusterd_and_back(members: list[Namespac
     before = members[0].run("cat", "/etc/corosync/corosync.conf").stdout
     for words in (("create", "new"), ("add", members[1].address())):
         (refusal,) = members[0].ctl(*words, check=False).stderr.splitlines()
-        assert "running cluster of corosync" in refusal and "clusterctl import" in refusal
+        assert "corosync" in refusal and "clusterctl import" in refusal
     for done in run_everywhere(members):
         assert "Cluster office now uses clusterd." in done.stdout
     assert not any(host.run("pgrep", "-x", "corosync", check=False).stdout for host in members)

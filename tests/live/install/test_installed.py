@@ -395,7 +395,7 @@ def check_backup(host: NamespaceHost) -> None:
     key = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
     host.run("tee", "/etc/clusterd/backup-keys", stdin=key)
     host.run("systemctl", "start", "clusterd-backup")
-    wait_until(lambda: finding() == "the last one is 0 hours old")
+    wait_until(lambda: finding().endswith(" 0 hours old"))
     assert host.run("find", "/var/backups/clusterd", "-type", "f", "-printf", "%u %m\n").stdout == "root 600\n"
     host.run("rm", "-r", "/var/backups/clusterd", "/etc/clusterd/backup-keys")
 

@@ -139,7 +139,7 @@ def test_the_arbiter_counts_toward_the_three_votes_of_protected_guests(lab: Lab)
         client.put(f"{PROTECTED_GUESTS}/100", b"patience: 10\nnode: 0\n")
     succeed(cluster, "node sleep n3")
     status, answer = run(cluster, "node sleep n2 --yes")
-    assert status == 6 and "guest unprotect 100" in answer["error"]["hint"]
+    assert status == 6 and "ha remove 100" in answer["error"]["hint"]
     assert modes(cluster) == [("active", 1), ("active", 1), ("sleeping", 0)]
 
 

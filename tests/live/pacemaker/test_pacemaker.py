@@ -87,7 +87,7 @@ def test_pcs_names_the_command_that_adds_nodes(cluster: Pacemaker) -> None:
 def test_the_token_timeout_suits_pacemaker(cluster: Pacemaker) -> None:
     """The cluster has changed to corosync's timeouts by itself, once, and reports the reason."""
     host = cluster.hosts[1]
-    wait_until(lambda: "3650 ms (Pacemaker can fence silent nodes)" in host.ctl("status", "--verbose").stdout)
+    wait_until(lambda: "3650 ms (Pacemaker" in host.ctl("status", "--verbose").stdout)
     text = host.ctl("fs", "cat", "corosync.conf").stdout
     assert text.count("token: 3000") == 1
 

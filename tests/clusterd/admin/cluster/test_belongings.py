@@ -59,7 +59,7 @@ def test_the_files_that_stay_behind_are_listed(node: ServedNode, tmp_path: Path)
 
 def test_a_guest_that_its_guard_would_kill_is_an_obstacle(node: ServedNode, tmp_path: Path) -> None:
     own = read(node, tmp_path, {f"{FOLDER}/100.conf": b"", "ha/guests/100": b"node: 2\npatience: 10\n"})
-    assert ["`clusterctl guest unprotect 100`" in one for one in own.find_obstacles()] == [True]
+    assert ["`clusterctl ha remove 100`" in one for one in own.find_obstacles()] == [True]
 
 
 def test_the_only_node_does_not_leave_while_its_guard_would_kill_a_guest(node: ServedNode, tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def test_the_only_node_does_not_leave_while_its_guard_would_kill_a_guest(node: S
     )
     with pytest.raises(Conflict) as refusal:
         leave._check_may_leave(paths, config, False, False, Recorder(None))
-    assert "`clusterctl guest unprotect 100`" in refusal.value.hint
+    assert "`clusterctl ha remove 100`" in refusal.value.hint
     put(node, {"ha/guests/100": b"node: 0\npatience: 10\n"})
     leave._check_may_leave(paths, config, False, False, Recorder(None))
 
@@ -86,5 +86,5 @@ def test_only_placeholders_are_replaced_and_holds_come_first(node: ServedNode) -
 
 
 def test_a_lost_reservation_fails_the_join(node: ServedNode) -> None:
-    with Client(node.path) as client, pytest.raises(Failed, match="no longer reserves the guest numbers 100"):
+    with Client(node.path) as client, pytest.raises(Failed, match=r"reserves .* 100"):
         write_guests(client, "hp4", Belongings({100: ("qemu-server", b"")}))

@@ -88,8 +88,8 @@ def test_a_renamed_node_is_still_in_its_cluster(tmp_path: Path, monkeypatch: pyt
         ({COROSYNC}, ["127.0.0.1"], ""),  # as Debian's package starts it
         (set(), ["10.0.0.1", "10.0.0.2"], ""),
         ({COROSYNC, PACEMAKER}, ["127.0.0.1"], "Pacemaker is running"),
-        ({COROSYNC}, ["10.0.0.1"], "running cluster of corosync"),
-        ({COROSYNC}, ["10.0.0.1", "10.0.0.2"], "running cluster of corosync"),
+        ({COROSYNC}, ["10.0.0.1"], "corosync cluster"),
+        ({COROSYNC}, ["10.0.0.1", "10.0.0.2"], "corosync cluster"),
     ],
 )
 def test_a_cluster_of_corosync_is_not_replaced(

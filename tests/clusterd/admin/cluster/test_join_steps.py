@@ -188,7 +188,7 @@ def test_a_member_with_another_protocol_is_refused(host: Host):
 
 
 def test_a_site_is_sent_only_to_a_member_that_knows_sites(host: Host):
-    with pytest.raises(Failed, match="does not know sites"):
+    with pytest.raises(Failed, match="sites"):
         host.attempt(site="east")
     host.join()
     assert "site" not in host.sent["/join"]

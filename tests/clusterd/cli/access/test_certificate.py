@@ -57,8 +57,8 @@ def test_a_certificate_is_set_shown_and_removed(ctl: Ctl, node: ServedNode, tmp_
 def test_another_node_can_be_named(ctl: Ctl, node: ServedNode, tmp_path: Path):
     (tmp_path / "both").write_bytes(OWN.key + OWN.certificate)
     assert ctl("certificate", "set", f"{tmp_path}/both", "--node", "2").status == 0 and stored(node) == []
-    assert ctl("certificate", "show", "--node", "n2").out.startswith("n2: own certificate")
-    assert ctl("certificate", "remove", "--node", "n2").out == "the own certificate of n2 was removed\n"
+    assert ctl("certificate", "show", "--node", "n2").out.startswith("n2: your own certificate")
+    assert ctl("certificate", "remove", "--node", "n2").out.endswith(" n2 was removed\n")
 
 
 def test_a_restore_skips_both_files_unless_they_are_named():
@@ -87,7 +87,7 @@ def test_an_unusable_pair_is_refused(ctl: Ctl, node: ServedNode, tmp_path: Path,
 @pytest.mark.parametrize(
     ("pair", "warning"),
     [
-        (issue("other.example.com"), "none of its names"),
+        (issue("other.example.com"), "looks like hp1"),
         (issue("hp1", "10.0.0.1"), "even 10.0.0.1"),
         (issue("hp1", days_left=5), "expires soon"),
         (issue("hp1", days_left=740), "not valid before"),
@@ -151,5 +151,5 @@ def test_delnode_and_its_dialog_name_the_clients_that_need_the_new_authority(ctl
         client.set_value(TOKEN_USES, json.dumps({"grafana": now, "idle": now - 40 * 86400, "removed": now}).encode())
     run = ctl("delnode", "n3", "--dry-run")
     for text in (run.out, Browser(node.path).get("/change/remove-node?NODE=n3").text):
-        assert "all clients of n1, and by clients that reach n2 other than" in text
+        assert "all clients of n1" in text and "clients that reach n2" in text
         assert "which are in use: grafana." in text

@@ -70,7 +70,7 @@ def test_setup_and_removal_can_be_repeated(
     assert "host: 10.0.0.9" in arbiter.backend.config and PATH in arbiter.backend.tree
     assert "already set up; nothing was changed" in ctl(*words).out
     assert ctl(*words, "--json").json["changed"] == []
-    assert "for this part of the cluster" in ctl("qdevice", "status").out
+    assert "  for this partition" in ctl("qdevice", "status").out
     assert "Done." in ctl("qdevice", "remove", "--yes").out
     assert "device" not in arbiter.backend.config and PATH in arbiter.backend.tree
     again = ctl("qdevice", "remove", "--yes")

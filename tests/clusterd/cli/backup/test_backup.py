@@ -145,7 +145,7 @@ def test_changed_files_are_restored_after_a_confirmation(present: Ctl, tmp_path:
     assert asked.out.splitlines() == [
         "create  a",
         "replace  b",
-        "skip     priv/join-password: it could bring back a revoked secret or right; "
+        "skip     priv/join-password: it could bring back a revoked secret or permission; "
         "to restore it, name its path in the command",
     ]
     assert present("fs", "cat", "b").out == "2"
@@ -159,7 +159,7 @@ def test_changed_files_are_restored_after_a_confirmation(present: Ctl, tmp_path:
     assert present(*backup, "/priv/join-password", "--yes").status == 0
     contents = [present("fs", "cat", path).out for path in ("a", "b", "new", "priv/join-password")]
     assert contents == ["1", "1", "2", "old"]
-    assert "has all these files already" in present(*backup).out
+    assert "nothing was changed" in present(*backup).out
     assert present(*backup, "missing").status == 7
 
 

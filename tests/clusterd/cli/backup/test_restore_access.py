@@ -192,4 +192,4 @@ def test_only_a_verified_backup_allows_its_storages(
     place = ("--socket", "none", "--config", "etc/corosync.conf", "--state", "state")
     host = ("--as", "two", *(word if word.startswith("-") else str(tmp_path / word) for word in place))
     run = cluster.restore(*host, *(("--signer", signing.fingerprint(FOREIGN)) if verified else ("--unverified",)))
-    assert (run.status, bool(allowed), "allows no storage" in run.out) == (0, verified, not verified)
+    assert (run.status, bool(allowed), "clusterctl storage list" in run.out) == (0, verified, not verified)

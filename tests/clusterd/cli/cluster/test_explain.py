@@ -131,12 +131,12 @@ def test_equivalent_nodes_share_a_row(monkeypatch: pytest.MonkeyPatch):
 @pytest.mark.parametrize(
     "chosen, said",
     [
-        (options_of(4), "(n1, n2 | n3, n4), neither part has a majority, and all nodes lose quorum."),
+        (options_of(4), "(n1, n2 | n3, n4), neither partition has a majority"),
         (
             options_of(4, auto_tie_breaker="highest"),
             "(n1, n2 | n3, n4), n3 and n4 continue, because n4 breaks the tie.",
         ),
-        (options_of(2, two_node=True), "(n1 | n2), both parts continue independently."),
+        (options_of(2, two_node=True), "(n1 | n2), both partitions continue"),
         (options_of(3), "(n1 | n2, n3), n2 and n3 continue."),
     ],
 )

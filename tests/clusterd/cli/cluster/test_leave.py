@@ -64,7 +64,7 @@ def test_r081_guests_prevent_removal(ctl: Ctl, without_n3: ServedNode) -> None:
     guests(without_n3, {"101": {"node": "n3", "type": "qemu"}, "102": {"node": "n2", "type": "lxc"}})
     run = ctl("delnode", "n3", "--yes")
     assert (run.status, without_n3.backend.config) == (6, CONFIG)
-    assert "n3 has guests: 101 (move them to other nodes first, or add --force" in run.err
+    assert "n3 has guests: 101 (migrate them to other nodes first, or add --force" in run.err
     assert ctl("delnode", "n3", "--force", "--dry-run", "--json").json["guests"] == [101]
 
 

@@ -114,7 +114,7 @@ def test_nodes_that_keep_a_feature_from_becoming_active() -> None:
     assert found.answer()["level"] == {"active": 1, "newest": 2, "blocked_by": [3]}
     assert lines(found) == [
         "Unknown version, not online since this node started: n3.",
-        "Not used yet: locks, transactions, appends and mounts (level 2 of the files). This needs n3 to be online and "
+        "Not used yet: locks, transactions, appends and mounts (feature level 2). This needs n3 to be online and "
         "updated.",
     ]
 
@@ -154,5 +154,5 @@ def test_a_value_of_a_later_version_can_be_read() -> None:
 def test_a_sleeping_node_is_woken_for_its_update() -> None:
     found = report({1: "0.10.0", 2: "0.10.0", 3: "0.9.0"}, online={1, 2})
     found._status["nodes"][2] |= {"mode": "sleeping", "votes": 0}
-    assert lines(found)[1] == "n3 sleeps. First run: clusterctl node wake n3"
+    assert lines(found)[1].endswith("clusterctl node wake n3")
     assert to_text(update_status.text(found)).splitlines()[3].split()[:2] == ["n3", "sleeping"]

@@ -54,7 +54,7 @@ def test_entries_are_compared_with_current_tree(present: Ctl, aside: Path) -> No
         "path", "type", "size", "revision", "writer", "mtime", "complete", "present"
     }  # fmt: skip
     shown = present("fs", "discarded", ID).out
-    assert "d/deep" in shown and "1 entry is identical in the current tree" in shown
+    assert "d/deep" in shown and "1 entry is identical" in shown
     assert max(map(len, shown.splitlines())) <= 80
 
 
@@ -85,7 +85,7 @@ def test_restores_all_but_changed_files(present: Ctl, aside: Path) -> None:
     assert present("fs", "cat", "corosync.conf").status == 7
     again = present("fs", "discarded", ID, "--restore", "other", "d", "--overwrite")
     assert (again.status, present("fs", "cat", "other").out) == (0, "mine")
-    assert again.out == "other  restored\n2 of 3 were already in the tree\n"
+    assert again.out == "other  restored\n2 of 3 were already in /etc/pve\n"
 
 
 def test_unrestored_file_is_an_error(present: Ctl, node: ServedNode, tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def test_a_removed_directory_comes_back(past: Ctl) -> None:
     first = past("fs", "restore", "d", "--revision", "2", "--json")
     assert [(row["path"], row["result"]) for row in first.json["entries"]] == [("d", "restored"), ("d/a", "restored")]
     assert past("fs", "cat", "d/a").out == "one\ntwo\n"
-    assert past("fs", "restore", "d", "--revision", "2").out == "2 of 2 were already in the tree\n"
+    assert past("fs", "restore", "d", "--revision", "2").out == "2 of 2 were already in /etc/pve\n"
     assert past("fs", "restore", "d/a", "--revision", "3").out == "d/a  restored\n"
     assert past("fs", "cat", "d/a").out == "one\n2"
     assert past("fs", "restore", "nothing", "--revision", "3").status == 7

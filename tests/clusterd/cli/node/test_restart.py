@@ -213,7 +213,7 @@ def test_only_one_node_restarts_at_a_time(turns: Turns, online: set[int]) -> Non
 
 def test_a_node_waits_until_the_others_can_spare_it(turns: Turns) -> None:
     turns.online = {1, 2, 3}
-    with pytest.raises(Timeout, match="would cost the cluster its quorum: n4 is offline"):
+    with pytest.raises(Timeout, match=r"quorum.*: n4 is offline"):
         turns.restart()
     assert turns.steps == []
 

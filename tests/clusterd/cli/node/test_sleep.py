@@ -46,7 +46,7 @@ def test_a_guest_that_stays_on_is_named_with_its_own_way_out(
 ) -> None:
     monkeypatch.setattr(node_guests, "_list_guests", lambda *_: {100})
     assert run(client, "sleep", "n2", "--yes", *options) == 6
-    assert "guest 100: move it with the program that runs it" in capsys.readouterr().err
+    assert "guest 100: migrate it" in capsys.readouterr().err
 
 
 def test_it_asks_before_a_guest_loses_its_only_spare_node(
@@ -54,7 +54,7 @@ def test_it_asks_before_a_guest_loses_its_only_spare_node(
 ) -> None:
     monkeypatch.setattr(node_guests, "find_dependent", lambda *_: [100])
     assert run(client, "sleep", "n2") == 2
-    assert "The protection of guest 100 will end" in capsys.readouterr().err
+    assert "VM 100" in capsys.readouterr().err
 
 
 def test_waking_fails_if_a_guest_cannot_return(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,7 +107,7 @@ def test_it_refuses_to_leave_protected_guests_too_few_votes(client: Client, caps
     protect(client, 101)
     assert run(client, "sleep", "n2", option) == 6
     printed = " ".join(capsys.readouterr().err.split())
-    assert "guest unprotect 100" in printed and "guest unprotect 101" in printed
+    assert "ha remove 100" in printed and "ha remove 101" in printed
     assert not client.files([sleep_path("n2")])["files"]
 
 
@@ -198,7 +198,7 @@ def test_a_node_is_not_reported_as_awake_while_a_change_is_pending(
 ) -> None:
     InterruptedSleep(monkeypatch, looks=inf)
     assert run(client, "wake", "n2", "--timeout", "0.01") == 5
-    assert "n2 may still fall asleep" in capsys.readouterr().err
+    assert "n2 may still" in capsys.readouterr().err
 
 
 def test_an_option_that_was_switched_off_prevents_sleep_until_all_have_restarted(

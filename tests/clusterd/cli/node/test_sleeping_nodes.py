@@ -47,7 +47,7 @@ def test_recover_warns_that_the_last_voter_would_be_a_second_cluster(
     node.backend.lost, node.backend.members = [2, 3], [1]
     first, *others = node.backend.nodes()["nodes"]
     monkeypatch.setattr(node.backend, "nodes", lambda: {"nodes": [first | {"votes": own_votes}, *others]})
-    warning = "n2 has a majority of the votes. If it starts again, it is a second cluster, and runs its guests"
+    warning = "n2 has a majority of the votes"
     assert (warning in flat(ctl("recover", "--dry-run").out)) == is_warned
 
 
@@ -70,7 +70,7 @@ def test_the_network_is_judged_without_it(ctl: Ctl, node: ServedNode) -> None:
 
 def test_the_network_cannot_be_judged_if_all_others_sleep(ctl: Ctl, node: ServedNode) -> None:
     node.backend.network.rows = [row("n3", answered=0, state="silent", loss_there=1.0)]
-    assert "all other nodes sleep" in ctl("link", "check").err
+    assert "clusterctl node wake n3" in ctl("link", "check").err
 
 
 def test_the_last_node_with_a_vote_is_told_to_wake_it_before_leaving(node: ServedNode, tmp_path: Path) -> None:

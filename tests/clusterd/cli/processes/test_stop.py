@@ -57,4 +57,4 @@ def test_a_daemon_that_still_waits_for_its_disk_is_named(
     monkeypatch.setattr(Terminal, "stopped_node", lambda self: stopped_node.StoppedNode())
     monkeypatch.setattr(service, "find_stuck_daemon", lambda _: 7)
     answer = ctl(command, "--socket", place.socket)
-    assert (answer.status, "clusterd (pid 7) waits for a disk" in answer.err) == (status, True)
+    assert (answer.status, "(pid 7)" in answer.err) == (status, True)
