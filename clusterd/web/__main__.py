@@ -74,7 +74,7 @@ def _parse_proxies(_context: click.Context, _option: click.Parameter, text: str)
     envvar="CLUSTERD_WEB_PROXIES",
     default="",
     metavar="ADDR,...",
-    help="addresses or networks of reverse proxies whose header X-Forwarded-For is believed "
+    help="addresses or networks of reverse proxies whose X-Forwarded-For header is trusted "
     "(default: $CLUSTERD_WEB_PROXIES, or none)",
 )
 @click.option(
@@ -82,7 +82,7 @@ def _parse_proxies(_context: click.Context, _option: click.Parameter, text: str)
     envvar="CLUSTERD_WEB_NAMES",
     default="",
     metavar="NAME,...",
-    help="host names for browsers, beside those in the certificates (default: $CLUSTERD_WEB_NAMES, or none)",
+    help="host names to accept besides those in the certificates (default: $CLUSTERD_WEB_NAMES, or none)",
 )
 @level_option
 @version_option()

@@ -125,7 +125,7 @@ class Protection:
         if request.url.netloc != request.headers.get(
             "host"
         ):  # Starlette replaces an invalid name by this node's address
-            return "the header Host is not valid"
+            return "the Host header is not valid"
         host = request.url.hostname or ""
         if not (_is_address(host) or host == "localhost" or self._is_own_name(host)):
             return f"{host[:100]!a} is not a name of this node: use its IP address or a name in its certificate"

@@ -45,6 +45,6 @@ async def read_charts(cluster: AsyncClient, node: str) -> dict[str, Chart | None
     found = [(line["time"], NodeSample.parse(line["text"])) for line in lines if line["key"] == f"{NODE_KEY}{node}"]
     samples = [(moment, sample) for moment, sample in found if sample is not None]
     return {
-        "cpu": draw("Processor", [(moment, one.cpu) for moment, one in samples]),
+        "cpu": draw("CPU", [(moment, one.cpu) for moment, one in samples]),
         "memory": draw("Memory", [(moment, one.memory_used / (one.memory or 1)) for moment, one in samples]),
     }

@@ -102,7 +102,7 @@ class Command:
         if self.error is not None:
             raise from_wire(self.error)
         if self.result is None:
-            raise Failed(self.lines[-1].text if self.lines else "the command has ended without a result")
+            raise Failed(self.lines[-1].text if self.lines else "the command exited without a result")
         return self.result
 
 
@@ -157,7 +157,7 @@ class Commands:
         """
         _check_values(order)
         if len(self._tasks) >= MAX_RUNNING:
-            raise LimitExceeded(f"{MAX_RUNNING} commands are still running", "wait until one has ended")
+            raise LimitExceeded(f"{MAX_RUNNING} commands are still running", "wait until one of them has finished")
         command = Command(
             caller.name, line, about or {}, order if order.operation_id else None, asked, _session_of(caller.credential)
         )

@@ -58,29 +58,30 @@ def _switch(on: object) -> str:
 SETTINGS = (
     Setting(
         "totem.token",
-        "Time until a silent node has failed",
-        "A shorter time detects failures earlier. A longer one tolerates networks and hosts that pause.",
+        "Failure detection timeout",
+        "A node that does not respond for this long counts as failed. A shorter timeout detects failures sooner. "
+        "A longer timeout tolerates short pauses of networks and hosts.",
         lambda config: str(round(config.transport.totem.token * 1000)),
         unit="ms",
     ),
     Setting(
         "totem.confirm",
-        "Trial of each change",
-        "Unless all nodes confirm a change within this time, it is rolled back. 0 switches trials off.",
+        "Time to confirm a change",
+        "A configuration change is rolled back unless all nodes confirm it within this time. 0 turns rollback off.",
         lambda config: str(config.confirm),
         unit="s",
     ),
     Setting(
         "totem.link_mode",
-        "Use of several links",
-        "With one link at a time, the others take over if it fails.",
+        "How multiple links are used",
+        "If one link is used at a time, another link takes over when that link fails.",
         lambda config: config.transport.link_mode,
-        choices={"passive": "one at a time", "active": "all at once", "rr": "in turn"},
+        choices={"passive": "one at a time (passive)", "active": "all at once (active)", "rr": "in turn (rr)"},
     ),
     Setting(
         "quorum.wait_for_all",
         "Wait for all nodes after a complete shutdown",
-        "The cluster gains quorum for the first time only when all nodes are present.",
+        "After all nodes were down, the cluster has no quorum until every node is online.",
         lambda config: _switch(
             config.quorum.two_node if config.quorum.wait_for_all is None else config.quorum.wait_for_all
         ),
@@ -89,35 +90,36 @@ SETTINGS = (
     Setting(
         "quorum.last_man_standing",
         "Lower the expected votes when nodes fail",
-        "If nodes fail one after another, the others keep quorum with fewer votes.",
+        "If nodes fail one after another, the remaining nodes keep quorum with fewer votes.",
         lambda config: _switch(config.quorum.last_man_standing),
         choices=_SWITCH,
     ),
     Setting(
         "quorum.auto_tie_breaker",
-        "Let one half of the votes continue",
-        "If the cluster splits into equal halves, the one with the lowest node id keeps quorum.",
+        "Break ties automatically",
+        "If the cluster splits into equal halves, the half with the lowest node ID keeps quorum.",
         lambda config: _switch(config.quorum.auto_tie_breaker),
         choices=_SWITCH,
     ),
     Setting(
         "store.durability",
-        "A write of a file is complete when it is",
-        "In memory is faster, but a power failure of all nodes can lose the latest writes.",
+        "When a write to /etc/pve is complete",
+        "A write is complete when a majority of the nodes has it on disk, or in memory. Memory is faster, but the "
+        "latest writes can be lost if all nodes lose power.",
         lambda config: config.durability,
-        choices={"disk": "on the disks of a majority", "memory": "in the memory of a majority"},
+        choices={"disk": "on disk", "memory": "in memory"},
     ),
     Setting(
         "system.firewall",
         "Open the cluster's ports in the firewalls",
-        "The nodes open their firewalls only for each other.",
+        "Each node opens the cluster's ports only for the other nodes.",
         lambda config: _switch(config.firewall),
         choices=_SWITCH,
     ),
     Setting(
         "web.terminal",
         "Terminals in the web interface",
-        "Administrators can open a terminal on each node. It asks for an account of that host.",
+        "Administrators can open a terminal on each node. The terminal asks for a login to that host.",
         lambda config: _switch(config.terminal),
         choices=_SWITCH,
     ),

@@ -70,7 +70,7 @@ def lay_out(status: Status, reports: Reports) -> Topology:
     quorate = status["quorum"]["quorate"]
     sides = [Side("Quorate" if quorate else "No quorum", 0, width, "good" if quorate else "bad")]
     if away:
-        sides.append(Side("Asleep" if all(map(is_asleep, away)) else "Out of reach", width + 8, WIDTH - width - 8, ""))
+        sides.append(Side("Sleeping" if all(map(is_asleep, away)) else "Unreachable", width + 8, WIDTH - width - 8, ""))
     members = dict(zip((node["id"] for node in here), _place_members(here, width), strict=True))
     lines = [line for a, b in combinations(members, 2) for line in _connect(a, b, members, reports)]
     arbiter, device = None, status.get("qdevice")

@@ -21,11 +21,11 @@ _ERRORS = {
         "type": "object",
         "description": "The reason for a failed request. Some errors have additional fields.",
         "properties": {
-            "code": {"enum": list(EXIT_STATUS), "description": "For programs."},
-            "message": {"type": "string", "description": "One sentence for people."},
+            "code": {"enum": list(EXIT_STATUS), "description": "The error code, for programs."},
+            "message": {"type": "string", "description": "A human-readable message."},
             "hint": {"type": "string", "description": 'What to do next, or "".'},
-            "node": {"type": ["integer", "null"], "description": "The id of the node that answered."},
-            "operation_id": {"type": "string", "description": "Repeat the request with it as Idempotency-Key."},
+            "node": {"type": ["integer", "null"], "description": "The ID of the node that answered."},
+            "operation_id": {"type": "string", "description": "Send this as Idempotency-Key when you retry."},
         },
         "required": ["code", "message", "hint", "node"],
     },
@@ -38,7 +38,7 @@ _ERRORS = {
 _HEADERS = {
     "Idempotency-Key": "A UUID that you choose. Repeating a request with the same key has no further effect.",
     "If-Match": "Change the entry only if it still has this ETag.",
-    "If-None-Match": "The ETag that you know; `*` creates a file only if it does not exist.",
+    "If-None-Match": "The ETag that you already have; `*` creates a file only if it does not exist.",
     "Last-Event-ID": "Continue after this event.",
 }
 
@@ -62,7 +62,7 @@ def describe() -> Schema:
         "info": {
             "title": "clusterd",
             "version": __version__,
-            "description": "Fields may be added to requests and responses, but existing ones never change.",
+            "description": "Fields may be added to requests and responses, but existing fields never change.",
         },
         "servers": [{"url": BASE}],
         "security": [{"token": []}, {"session": []}],

@@ -33,7 +33,7 @@ def no_such_path(path: str) -> Refusal:
 
 
 def wrong_method(method: str, allowed: list[str]) -> Refusal:
-    text = f"{method[:20]!a} is not possible here, only {', '.join(allowed)}"
+    text = f"{method[:20]!a} is not allowed here; allowed methods: {', '.join(allowed)}"
     return Refusal(405, UsageError(text, "see /api/v1/"), {"allow": ", ".join(allowed)})
 
 
@@ -42,7 +42,7 @@ def too_large(most: int) -> Refusal:
 
 
 def wrong_type(expected: str) -> Refusal:
-    return Refusal(415, UsageError("the request has another content type", f"use `Content-Type: {expected}`"))
+    return Refusal(415, UsageError("the request has the wrong content type", f"use `Content-Type: {expected}`"))
 
 
 def precondition_failed(error: ClientError) -> Refusal:
@@ -57,7 +57,7 @@ def changed_meanwhile(path: str, current: int) -> Refusal:
 
 def history_gone(error: ClientError) -> Refusal:
     """Refuse a watch whose starting revision is no longer in the history."""
-    hint = "read the tree again, then watch from its revision"
+    hint = "read the files again, then watch from their revision"
     return Refusal(410, Failed(error.message, hint, error.node, **error.details))
 
 

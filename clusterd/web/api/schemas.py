@@ -29,7 +29,7 @@ _COMMON = {
     "linearizable": "First wait until all earlier writes in the cluster are visible.",
     "parents": "Create missing parent directories, too.",
     "past": "The number of past events to start with.",
-    "path": "A path in the tree, relative to /etc/pve.",
+    "path": "A path relative to /etc/pve.",
     "recursive": "Include everything below the directory.",
     "timeout": "Seconds to wait for the result.",
     "to": "The new path.",

@@ -54,7 +54,7 @@ async def open_stream(path: str, request: Request, operation: Operation, opened:
     if opened[user] >= MAX_OF_USER or opened.total() >= MAX_STREAMS:
         await connection.close()
         raise LimitExceeded(
-            f"{user} already has {opened[user]} streams, all users {opened.total()}", "close some first"
+            f"{user} already has {opened[user]} open streams (all users: {opened.total()})", "close some first"
         )
     return EventStream(connection, path, started.get("revision"), opened)
 

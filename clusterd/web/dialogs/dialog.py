@@ -44,6 +44,7 @@ class Field:
     required: True if the command cannot run without this field.
     present:  the setting's value before the change. The field is left out of the command while it has this value.
     further:  True for an advanced field whose default suits most users. Such fields come last and are shown on request.
+    key:      the key in corosync.conf that the field sets. It is shown beside the label.
     """
 
     name: str
@@ -55,6 +56,7 @@ class Field:
     required: bool = False
     present: str = ""
     further: bool = False
+    key: str = ""
 
     @property
     def is_option(self) -> bool:

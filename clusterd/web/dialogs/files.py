@@ -33,7 +33,7 @@ async def make_directory(request: Request, _: AsyncClient, __: Status) -> Dialog
 async def move(request: Request, _: AsyncClient, __: Status) -> Dialog:
     path = normal_path(request.query_params.get("FROM", ""))
     if may_contain_private(path):
-        raise Denied(f"{path or '/'} contains private files, which stay where they are", "use `clusterctl fs mv`")
+        raise Denied(f"{path or '/'} contains private files, which cannot be moved here", "use `clusterctl fs mv`")
     return Dialog(
         command="fs mv",
         title=f"Rename {path}",
@@ -80,7 +80,7 @@ async def restore(request: Request, _: AsyncClient, __: Status) -> Dialog:
     return Dialog(
         command="fs restore",
         title=f"Restore revision {revision[:20]} of {path}",
-        text="The old version is written as a new one, so the present one also stays in the history.",
+        text="The old content is saved as a new revision. The current revision stays in the history.",
         fields=(
             _fixed("PATH", path),
             Field("--revision", type="hidden", required=True),
@@ -100,7 +100,7 @@ async def _describe_loss(cluster: AsyncClient, entry: Entry) -> str:
     """Return a text that explains what deleting this file or directory will remove."""
     kept = "It can be restored for 30 days."
     if entry["type"] != "dir":
-        return f"This deletes the file with {formats.size(entry['size'])} on all nodes. {kept}"
+        return f"This deletes the file ({formats.size(entry['size'])}) on all nodes. {kept}"
     listing = await anext(cluster.pages(entry["path"], recursive=True))
     rows = listing["entries"]
     count = f"{'more than ' if listing['more'] else ''}{plural(len(rows), 'entry', 'entries')}"

@@ -23,8 +23,8 @@ from transport.ids import FIRST_PORT, MAX_LINKS
 MAX_NETWORKS = 12
 """Number of networks in the list. Hosts can have hundreds for their guests."""
 _LISTED = 6  # addresses
-TRIAL = "The change is on trial: it is rolled back by itself unless all nodes confirm it within a minute."
-_PRIORITY = "0 to 255. The link with the highest priority is used first; with equal ones, the lowest link number."
+TRIAL = "The change is rolled back automatically unless all nodes confirm it within a minute."
+_PRIORITY = "0 to 255. The link with the highest priority is used first. In a tie, the lowest link number wins."
 
 
 async def add(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
@@ -35,14 +35,14 @@ async def add(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
     usable = [choice.value for choice in networks if not choice.problem]
     free = [number for number in range(MAX_LINKS) if number not in links]
     link = next((number for number in free if number > max(links, default=-1)), free[0] if free else 0)
-    text = f"Nodes that can reach each other on several networks survive the loss of one. {TRIAL}"
+    text = f"With links on several networks, the cluster survives the failure of one network. {TRIAL}"
     if not usable:
         text = f"No unused network connects all nodes. New addresses are detected within a minute. {TRIAL}"
     if not free:
         text = f"This cluster already has {MAX_LINKS} links, which is the maximum. Remove one first."
     standby = str(_standby_priority(links, link))
     example = " ".join(f"{node['name']}=10.1.0.{number}" for number, node in enumerate(status["nodes"][:2], 1))
-    others = f"Only for a network that is not in the list, one for each node: {example}"
+    others = f"Needed only if the network is not in the list. Enter one address for each node: {example}"
     return Dialog(
         command="link add",
         title="Add a link",
@@ -92,7 +92,7 @@ def _choices(
         problem = f"link {used[0]} uses it" if used else one.problem
         targets = () if problem else tuple((name, ip) for name, ip in one.addresses.items() if name != own)
         speed = one.slowest(speeds)
-        used_by = ["used for migrations of guests"] if str(one.network) == migration else []
+        used_by = ["used for guest migration"] if str(one.network) == migration else []
         facts = [*used_by, *([link_speed(speed)] if speed else []), _list_addresses(one.addresses)]
         note = "" if problem else "; ".join(facts)
         found.append(Choice(str(one.network), str(one.network), note, problem, targets))
@@ -128,7 +128,7 @@ async def change(request: Request, cluster: AsyncClient, status: Status) -> Dial
             Field(
                 "NODE=ADDR",
                 "New addresses",
-                f"Only those that change: {status['node']['name']}=10.1.0.1. Now: {now}",
+                f"Enter only the addresses that change, such as {status['node']['name']}=10.1.0.1. Currently: {now}",
                 type="words",
             ),
         ),
@@ -165,8 +165,8 @@ def _chosen(request: Request, links: Mapping[int, LinkSettings]) -> int:
 async def undo(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="config undo",
-        title="Undo the change on trial",
-        text="All nodes return to the previous configuration at once.",
+        title="Undo the unconfirmed change",
+        text="All nodes return to the previous configuration immediately.",
         fields=(),
         button="Undo now",
         back="/network",

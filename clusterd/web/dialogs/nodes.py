@@ -43,10 +43,10 @@ async def remove(request: Request, cluster: AsyncClient, status: Status) -> Dial
     fields = [node_field(status, chosen, local=False)]
     needed = chosen is not None  # otherwise, the effect shows whether the command needs the option
     if chosen is None or chosen["online"]:
-        text = "Remove it although it is online, and stop its daemon"
+        text = "Remove the node even though it is online, and stop its daemon"
         fields.append(Field("--leave", text, type="checkbox", required=needed))
     if chosen is None or guests:
-        text = "Remove it although it has guests, and keep their files"
+        text = "Remove the node even though it has guests, and keep their files"
         fields.append(Field("--force", text, type="checkbox", required=needed))
     return Dialog(
         command="node remove",
@@ -66,10 +66,10 @@ async def _effects(cluster: AsyncClient, status: Status, node: Node, guests: lis
     name = node["name"]
     verdict = await predict_removal(cluster, status, node["id"])
     return (
-        f"{name} is still online. Switch it off first, or let the cluster stop its daemon."
+        f"{name} is still online. Power it off first, or let the cluster stop its daemon."
         if node["online"]
         else f"{name} is offline{await _since(cluster, node)}.",
-        f"Guests on {name}: {', '.join(map(str, guests))}. Move them to other nodes first."
+        f"Guests on {name}: {', '.join(map(str, guests))}. Migrate them to other nodes first."
         if guests
         else f"{name} has no guests.",
         *([f"Without {name}, the cluster will be: {verdict}"] if verdict else []),
@@ -79,20 +79,24 @@ async def _effects(cluster: AsyncClient, status: Status, node: Node, guests: lis
 
 async def _since(cluster: AsyncClient, node: Node) -> str:
     since = silent_since(node, (await cluster.links())["links"])
-    return f", not heard since {plain_time(since)}" if since else ""
+    return f", not responding since {plain_time(since)}" if since else ""
 
 
 async def maintain(request: Request, _: AsyncClient, status: Status) -> Dialog:
     chosen = chosen_node(request, status)
-    choices = (Choice("on", "Begin", "move its guests away"), Choice("off", "End", "bring them back"))
+    choices = (
+        Choice("on", "Enter maintenance", "migrate the node's guests to other nodes"),
+        Choice("off", "Leave maintenance", "migrate the guests back"),
+    )
     state = "off" if chosen and chosen.get("mode") == "maintenance" else "on"
     return Dialog(
         command="node maintenance",
         title=f"Maintenance of {chosen['name']}" if chosen else "Maintenance of a node",
-        text="A node in maintenance receives no guests, but keeps its vote. Its guests keep running while they move.",
+        text="Put a node into maintenance before you work on it. Its guests are migrated to other nodes while they "
+        "keep running. A node in maintenance receives no guests, but keeps its vote.",
         fields=(
             node_field(status, chosen),
-            Field("on|off", "Maintenance", choices=choices, value=state, required=True),
+            Field("on|off", "Action", choices=choices, value=state, required=True),
         ),
         button="Apply",
         back=f"/nodes/{chosen['name']}" if chosen else "/nodes",
@@ -105,8 +109,8 @@ async def set_votes(request: Request, _: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="node set",
         title=f"Change the votes of {chosen['name']}" if chosen else "Change a node's votes",
-        text="The nodes with more than half of all votes may continue. One vote for each node is right for most "
-        "clusters. A node without votes never decides.",
+        text="A partition has quorum if its nodes have more than half of all votes. One vote per node is right for "
+        "most clusters. A node with 0 votes does not count toward quorum.",
         fields=(
             node_field(status, chosen),
             Field("--votes", "Votes", type="number", value=str(chosen["votes"]) if chosen else "1", required=True),
@@ -123,12 +127,12 @@ async def set_address(request: Request, cluster: AsyncClient, status: Status) ->
     used = {link: addresses.get(chosen["name"], "") if chosen else "" for link, addresses in present.items()}
     published = await read_addresses(cluster, chosen["name"]) if chosen else []
     free = tuple(Choice(one.ip, one.ip, one.interface) for one in published if one.ip not in used.values())
-    links = tuple(Choice(str(link), f"Link {link}", f"now {now}" if now else "") for link, now in used.items())
+    links = tuple(Choice(str(link), f"Link {link}", f"currently {now}" if now else "") for link, now in used.items())
     return Dialog(
         command="node set",
         title=f"Change an address of {chosen['name']}" if chosen else "Change a node's address",
-        text="The node must already have the new address. All nodes change it at the same time, and return to the old "
-        "one if they cannot reconnect.",
+        text="The node must already have the new address. All nodes switch to it at the same time, and return to the "
+        "old address if they cannot reconnect.",
         fields=(
             node_field(status, chosen),
             Field(
@@ -154,8 +158,8 @@ async def rename(request: Request, _: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="node rename",
         title=f"Rename {chosen['name']}" if chosen else "Rename a node",
-        text="The node's files and guests move to the directory of the new name. Then rename the host to match, with "
-        "`hostnamectl`.",
+        text="The node's files and guests move to the directory of the new name. Afterwards, give the host the same "
+        "name with `hostnamectl`.",
         fields=(
             Field("NODE", node.label, type=node.type, choices=node.choices, value=node.value, required=True),
             Field("NEW", "New name", required=True),
@@ -169,8 +173,10 @@ async def rename_cluster(_: Request, __: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="rename",
         title="Rename the cluster",
-        text="Its name appears on all pages. Guests and files do not depend on it.",
-        fields=(Field("--cluster", "New name", value=status["cluster"]["name"], required=True),),
+        text="The cluster's name appears on all pages. Guests and files do not depend on it.",
+        fields=(
+            Field("--cluster", "New name", value=status["cluster"]["name"], required=True, key="totem.cluster_name"),
+        ),
         button="Rename",
         back="/",
     )

@@ -16,7 +16,7 @@ from clusterd.web.settings import SETTINGS, Setting, read_settings
 
 BACK = "/options"
 _PASSWORD = f"At least {MIN_PASSWORD} characters"
-ROLES = (Choice("viewer", "Viewer", "may read everything except private files"), Choice("admin", "Administrator"))
+ROLES = (Choice("viewer", "Viewer", "can read everything except private files"), Choice("admin", "Administrator"))
 
 
 async def change_setting(request: Request, cluster: AsyncClient, status: Status) -> Dialog:
@@ -42,6 +42,7 @@ async def change_setting(request: Request, cluster: AsyncClient, status: Status)
                 choices=choices,
                 value=values.get(setting.key, ""),
                 required=True,
+                key=setting.key,
             ),
         ),
         button="Apply",
@@ -57,7 +58,7 @@ async def reset_setting(request: Request, _: AsyncClient, __: Status) -> Dialog:
         text=f"{setting.about} {TRIAL}",
         fields=(
             Field("KEY", type="hidden", value=setting.key, required=True),
-            Field("--unset", "Use the default", type="checkbox", value="yes", required=True),
+            Field("--unset", "Use the default", type="checkbox", value="yes", required=True, key=setting.key),
         ),
         button="Apply",
         back=BACK,
@@ -89,7 +90,7 @@ async def change_password(request: Request, _: AsyncClient, __: Status) -> Dialo
     return Dialog(
         command="user password",
         title=f"New password for {_name(request)}",
-        text="This ends all sessions of the user.",
+        text="The user is logged out of all sessions.",
         fields=(
             Field("NAME", type="hidden", required=True),
             Field("--password-file", "New password", _PASSWORD, type="secret", required=True),
@@ -100,11 +101,11 @@ async def change_password(request: Request, _: AsyncClient, __: Status) -> Dialo
 
 
 async def remove_user(request: Request, _: AsyncClient, __: Status) -> Dialog:
-    return _remove("user remove", f"Remove the user {_name(request)}", "This ends all sessions of the user.")
+    return _remove("user remove", f"Remove the user {_name(request)}", "The user is logged out of all sessions.")
 
 
 async def reset_totp(request: Request, _: AsyncClient, __: Status) -> Dialog:
-    text = "The password alone then logs in. This ends all sessions of the user."
+    text = "The user is logged out of all sessions, and can then log in with only the password."
     return _remove("user reset-totp", f"Remove the second factor of {_name(request)}", text)
 
 
@@ -112,9 +113,9 @@ async def create_token(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="api-token create",
         title="Create an API token",
-        text="A program uses it to log in to the HTTP API. The token is shown only once.",
+        text="Programs use a token to log in to the HTTP API. The token is shown only once.",
         fields=(
-            Field("NAME", "Name", "Such as that of the program", required=True),
+            Field("NAME", "Name", "For example, the name of the program", required=True),
             Field("--role", "Role", choices=ROLES, value="viewer", required=True),
             Field("--days", "Expires after (days, or never)", value="365", required=True),
         ),
@@ -141,7 +142,8 @@ async def set_password(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="password",
         title="Change the cluster's password",
-        text="It admits new nodes, and is the password of the user `admin`, whose sessions end.",
+        text="New nodes can join with this password. It is also the password of the user `admin`, who will be logged "
+        "out of all sessions.",
         fields=(Field("--password-file", "New password", _PASSWORD, type="secret", required=True),),
         button="Change",
         back=BACK,
@@ -152,7 +154,7 @@ async def rotate_key(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog(
         command="key rotate",
         title="Replace the cluster key",
-        text="All nodes change to a new key while they run. Offline nodes receive it when they return. "
+        text="All nodes switch to a new key without a restart. Offline nodes receive the key when they return. "
         "All users must log in again afterwards.",
         fields=(),
         button="Replace",
@@ -164,8 +166,10 @@ async def renew_certificates(_: Request, __: AsyncClient, status: Status) -> Dia
     return Dialog(
         command="updatecerts",
         title="Renew certificates",
-        text="Each node does this by itself, once a day and whenever nodes join or leave.",
-        fields=(Field("--force", f"Renew that of {status['node']['name']} even if it is not due", type="checkbox"),),
+        text="Each node renews certificates that are due automatically, once a day and whenever nodes join or leave.",
+        fields=(
+            Field("--force", f"Renew {status['node']['name']}'s certificate even if it is not due", type="checkbox"),
+        ),
         button="Renew",
         back=BACK,
     )

@@ -13,8 +13,8 @@ from clusterd.web.dialogs.dialog import Choice, Dialog, Field
 from quorum.device.types import DEFAULT_PORT
 
 ALGORITHMS = (
-    Choice("ffsplit", "ffsplit", "one vote: half of the nodes continue after a split"),
-    Choice("lms", "lms", "the last node can continue alone, but if the arbiter fails, all nodes must be online"),
+    Choice("ffsplit", "ffsplit", "the arbiter has one vote, so half of the nodes keep quorum after an even split"),
+    Choice("lms", "lms", "the last node can keep quorum alone, but if the arbiter fails, all nodes must be online"),
 )
 
 
@@ -30,14 +30,14 @@ async def set_up_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="arbiter setup",
         title="Set up an arbiter",
-        text="An arbiter is a small service on a host outside the cluster. If the nodes lose each other, it decides "
-        "which part continues. Install clusterd there, run `clusterd-qnetd invite`, and enter the token that it "
-        "prints.",
+        text="An arbiter is a small service on a host outside the cluster. If the nodes lose contact with each other, "
+        "the arbiter decides which partition keeps quorum. Install clusterd on that host, run `clusterd-qnetd invite` "
+        "there, and enter the token that the command prints.",
         fields=(
             Field("ADDR", "Address of the arbiter's host", value=str(configured.get("host", "")), required=True),
             Field("--token-file", "Token", "Not needed if the arbiter already knows this cluster.", type="secret"),
             option("algorithm", "Algorithm", "ffsplit", ALGORITHMS),
-            option("tie_breaker", "If both halves are equal", "lowest", _tie_breakers(status)),
+            option("tie_breaker", "Tie-breaker for equal halves", "lowest", _tie_breakers(status)),
             option("port", "TCP port", str(DEFAULT_PORT)),
         ),
         button="Set up",
@@ -46,9 +46,9 @@ async def set_up_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
 
 
 def _tie_breakers(status: Status) -> tuple[Choice, ...]:
-    nodes = tuple(Choice(str(node["id"]), f"the half with {node['name']} continues") for node in status["nodes"])
-    lowest = Choice("lowest", "the half with the lowest node id continues")
-    return (lowest, Choice("highest", "the half with the highest node id continues"), *nodes)
+    nodes = tuple(Choice(str(node["id"]), f"the half with {node['name']} wins") for node in status["nodes"])
+    lowest = Choice("lowest", "the half with the lowest node ID wins")
+    return (lowest, Choice("highest", "the half with the highest node ID wins"), *nodes)
 
 
 async def remove_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
@@ -56,8 +56,8 @@ async def remove_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="arbiter remove",
         title="Remove the arbiter",
-        text="The nodes then decide alone: more than half of their votes are needed.",
-        facts=("The number of nodes is even: if half of them fail, the others stop.",) if even else (),
+        text="Without the arbiter, quorum requires more than half of the nodes' votes.",
+        facts=("The number of nodes is even: if half of them fail, the others lose quorum.",) if even else (),
         fields=(),
         button="Remove",
         back="/nodes",
@@ -72,13 +72,13 @@ async def lower_expected(_: Request, __: AsyncClient, status: Status) -> Dialog:
     return Dialog(
         command="expected",
         title="Continue without the missing nodes",
-        text="Only the votes that are present will be expected, until the other nodes return. If one of these is still "
-        "running, it may continue too. Then both parts start the same guests and write to the same storage, and data "
-        "is lost.",
+        text="This lowers the expected votes to the votes that are present, until the missing nodes return. If a "
+        "missing node is still running, it may continue too (split brain). Both partitions then start the same guests "
+        "and write to the same storage, and data is lost.",
         fields=(
             Field("N", "Expected votes", type="number", value=str(status["quorum"]["votes"]["total"]), required=True),
         ),
-        promise=f"I have checked that {named} {'are' if len(missing) > 1 else 'is'} switched off",
+        promise=f"I have checked that {named} {'are' if len(missing) > 1 else 'is'} powered off",
         button="Continue without them",
         back="/",
         dangerous=True,

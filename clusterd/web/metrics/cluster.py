@@ -37,12 +37,12 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
         info,
         gauge("clusterd_uptime_seconds", "Time since the start of this node's daemon.", node["uptime_s"]),
         gauge("clusterd_store_writable", "1 if files in /etc/pve can be changed on this node.", store["writable"]),
-        gauge("clusterd_store_revision", "Number of changes of the files so far.", store["revision"]),
-        gauge("clusterd_store_bytes", "Total size of the files.", store["bytes"]),
-        gauge("clusterd_store_max_bytes", "Limit of the total size of the files.", store.get("max_bytes")),
-        gauge("clusterd_store_entries", "Number of files and directories.", store["entries"]),
-        gauge("clusterd_store_max_entries", "Limit of the number of files and directories.", store.get("max_entries")),
-        gauge("clusterd_token_timeout_seconds", "The token timeout in force.", status["ring"].get("token_s")),
+        gauge("clusterd_store_revision", "Number of changes in /etc/pve so far.", store["revision"]),
+        gauge("clusterd_store_bytes", "Total size of the files in /etc/pve.", store["bytes"]),
+        gauge("clusterd_store_max_bytes", "Maximum total size of the files in /etc/pve.", store.get("max_bytes")),
+        gauge("clusterd_store_entries", "Number of files and directories in /etc/pve.", store["entries"]),
+        gauge("clusterd_store_max_entries", "Maximum number of files and directories.", store.get("max_entries")),
+        gauge("clusterd_token_timeout_seconds", "The token timeout in use.", status["ring"].get("token_s")),
         counter("clusterd_loop_held_seconds_total", "Time by which the daemon's timers were late.", held),
         gauge(
             "clusterd_certificate_end_seconds", "Unix time at which this node's certificate expires.", certificate_end
@@ -56,12 +56,12 @@ def _quorum(status: Status) -> list[Metric]:
     for kind, number in cast("dict[str, int]", quorum["votes"]).items():
         votes.add(number, type=kind)
     connected = gauge("clusterd_qdevice_connected", "1 if this node is connected to the arbiter.")
-    voting = gauge("clusterd_qdevice_voting", "1 if the arbiter votes for this node's part of the cluster.")
+    voting = gauge("clusterd_qdevice_voting", "1 if the arbiter votes for this node's partition.")
     if device is not None and device["state"] != "off":
         connected.add(device["state"] == "connected")
         voting.add(device["casting"])
     return [
-        gauge("clusterd_quorate", "1 if this node may act: its part of the cluster has quorum.", quorum["quorate"]),
+        gauge("clusterd_quorate", "1 if this node's partition has quorum.", quorum["quorate"]),
         votes,
         connected,
         voting,
@@ -70,7 +70,7 @@ def _quorum(status: Status) -> list[Metric]:
 
 def _nodes(status: Status) -> list[Metric]:
     online = gauge("clusterd_node_online", "1 if the node is online, as this node sees it.")
-    asleep = gauge("clusterd_node_sleeping", "1 if the node is off on purpose, and has given up its vote.")
+    asleep = gauge("clusterd_node_sleeping", "1 if the node was powered off on purpose and has given up its vote.")
     lag = gauge("clusterd_node_lag_messages", "Messages that the node may not have received yet.")
     for node in status["nodes"]:
         online.add(node["online"], node=node["name"])

@@ -10,13 +10,13 @@ from clusterd.web.metrics.exposition import Metric, counter, gauge
 from clusterd.web.proxmox.answers import Row, cluster_status, quorum_device, version
 
 _USAGE = (
-    ("cpu", gauge, "pve_cpu_usage_ratio", "Used part of the processors, from 0 to 1."),
-    ("maxcpu", gauge, "pve_cpu_usage_limit", "Number of processors."),
+    ("cpu", gauge, "pve_cpu_usage_ratio", "CPU usage, from 0 to 1."),
+    ("maxcpu", gauge, "pve_cpu_usage_limit", "Number of CPUs."),
     ("mem", gauge, "pve_memory_usage_bytes", "Used memory."),
-    ("maxmem", gauge, "pve_memory_size_bytes", "Size of the memory."),
+    ("maxmem", gauge, "pve_memory_size_bytes", "Total memory."),
     ("disk", gauge, "pve_disk_usage_bytes", "Used space of a node's root file system or a guest's disk."),
     ("maxdisk", gauge, "pve_disk_size_bytes", "Size of a node's root file system or a guest's disk."),
-    ("uptime", gauge, "pve_uptime_seconds", "Time since the start."),
+    ("uptime", gauge, "pve_uptime_seconds", "Time since the node or guest was started."),
     ("netin", counter, "pve_network_receive_bytes_total", "Bytes that the guest has received since its start."),
     ("netout", counter, "pve_network_transmit_bytes_total", "Bytes that the guest has sent since its start."),
     ("diskread", counter, "pve_disk_read_bytes_total", "Bytes that the guest has read since its start."),

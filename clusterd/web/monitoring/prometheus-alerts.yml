@@ -8,20 +8,21 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Cluster {{ $labels.cluster }} may not act: no reachable node has quorum"
+          summary: "Cluster {{ $labels.cluster }} has no quorum on any reachable node"
           description: >-
-            Run `clusterctl status` on any node. It names the missing nodes. Bring one of them back. Only if they are
-            surely off, continue without them: `clusterctl expected`. If they are lost for good: `clusterctl recover`.
+            Run `clusterctl status` on any node. It names the missing nodes. Bring one of them back. Only if you are
+            sure that they are powered off, run `clusterctl expected` to continue without them. If they are permanently
+            lost, run `clusterctl recover`.
 
       - alert: ClusterdNodeCutOff
         expr: clusterd_quorate == 0 and on (cluster) max by (cluster) (clusterd_quorate) == 1
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} is cut off from cluster {{ $labels.cluster }} and may not act"
+          summary: "{{ $labels.instance }} is cut off from cluster {{ $labels.cluster }} and has no quorum"
           description: >-
-            The others continue without it. Check its network: run `clusterctl link list` and `clusterctl doctor` on
-            {{ $labels.instance }}.
+            The other nodes continue without this node. To check its network, run `clusterctl link list` and
+            `clusterctl doctor` on {{ $labels.instance }}.
 
       - alert: ClusterdFilesReadOnly
         expr: clusterd_store_writable == 0 and clusterd_quorate == 1
@@ -39,8 +40,8 @@ groups:
         annotations:
           summary: "{{ $labels.node }} is offline in cluster {{ $labels.cluster }}"
           description: >-
-            If nobody has switched it off, check its power and console. If it runs, run `clusterctl start` and
-            `clusterctl doctor` on it.
+            If the node was not shut down on purpose, check its power and console. If the host is up, run
+            `clusterctl start` and `clusterctl doctor` on it.
 
       - alert: ClusterdNoSpareVote
         expr: >-
@@ -49,10 +50,10 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The next failure stops cluster {{ $labels.cluster }}"
+          summary: "Cluster {{ $labels.cluster }} will lose quorum with the next failure"
           description: >-
-            Exactly as many votes are present as are needed. Bring a missing node or the arbiter back:
-            `clusterctl status` names them. Do not restart any other node before.
+            The cluster has exactly the votes that it needs. Bring a missing node or the arbiter back:
+            `clusterctl status` shows which are missing. Until then, do not restart any other node.
 
       - alert: ClusterdNoMetrics
         expr: >-
@@ -63,9 +64,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sends no metrics"
           description: >-
-            Nobody has noticed that the node is offline. Check on it that the services run: `systemctl status clusterd
-            clusterd-web`. Otherwise see the page Targets of Prometheus: the API token may have expired, or a firewall
-            blocks TCP port 8006.
+            No other node reports this node as offline. On the node, check that the services are running:
+            `systemctl status clusterd clusterd-web`. If they are, see the Targets page in Prometheus: the API token
+            may have expired, or a firewall may be blocking TCP port 8006.
 
       - alert: ClusterdArbiterLost
         expr: clusterd_qdevice_connected == 0
@@ -74,8 +75,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has no connection to the arbiter"
           description: >-
-            Its vote is missing if a node fails now. Run `clusterctl arbiter status`. It prints the reason. Check the
-            service `clusterd-qnetd` on the arbiter's host.
+            If a node fails now, the arbiter's vote will be missing. Run `clusterctl arbiter status` to see the
+            reason. Check the service `clusterd-qnetd` on the arbiter's host.
 
       - alert: ClusterdLinkDown
         expr: >-
@@ -86,8 +87,8 @@ groups:
         annotations:
           summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} is down between some nodes"
           description: >-
-            The nodes use another link, so nothing has stopped, but there is one network less. Run `clusterctl link list`,
-            then check the cables, switches and firewalls of this network.
+            The nodes use another link, so nothing has stopped, but redundancy is reduced. Run
+            `clusterctl link list`, then check the cables, switches and firewalls of this network.
 
       - alert: ClusterdLinkSlow
         expr: >-
@@ -96,20 +97,21 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} takes {{ $value | humanizeDuration }}"
+          summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} has a latency of {{ $value | humanizeDuration }}"
           description: >-
-            That is more than a quarter of the token timeout; a LAN takes less than 5 ms. Backups or storage traffic may
-            fill this network: run `clusterctl link check`, and prefer another link, or move that traffic.
+            That is more than a quarter of the token timeout; a LAN stays below 5 ms. Backups or storage traffic may
+            be saturating this network. Run `clusterctl link check`, then give another link a higher priority or move
+            that traffic to another network.
 
       - alert: ClusterdPacketsLost
         expr: max by (cluster, link) (clusterd_link_loss_ratio) > 0.02
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} loses {{ $value | humanizePercentage }}"
+          summary: "Link {{ $labels.link }} of cluster {{ $labels.cluster }} has {{ $value | humanizePercentage }} packet loss"
           description: >-
-            Run `clusterctl link check` to see between which nodes. Check the cable and port of the node that they
-            have in common.
+            Run `clusterctl link check` to see which paths lose packets. Check the cable and port of the node that
+            these paths have in common.
 
       - alert: ClusterdRestarts
         expr: resets(clusterd_uptime_seconds[1h]) > 2

@@ -29,7 +29,7 @@ class OneTimeLink:
         """Check the link's secret, and set the session cookie on `response`. Raises Denied."""
         address, now = address_of(request), time.monotonic()
         if self._wrong.wait(address, now):
-            raise Denied("too many wrong links were opened from this address", "wait a minute")
+            raise Denied("too many invalid links were opened from this address", "wait a minute")
         if not hmac.compare_digest(secret.encode(), self._secret.encode()):
             self._wrong.failed(address, now)
             raise Denied("this link is not valid", AGAIN)

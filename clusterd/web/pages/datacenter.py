@@ -81,7 +81,7 @@ async def _save(request: Request, cluster: AsyncClient, present: Draft) -> Attem
     else:
         current = text_of(present.data)
         if current is None:
-            raise UsageError(f"{DATACENTER} is not text, so it cannot be changed here", "replace it on the page Files")
+            raise UsageError(f"{DATACENTER} is not text, so it cannot be changed here", "replace it on the Files page")
         text = _set_options(current, form)
         data = text.encode()
     draft = Draft(DATACENTER, int(revision), data, form.get("operation_id", "")[:64])

@@ -57,9 +57,9 @@ async def _read_settings(cluster: AsyncClient, status: Status) -> tuple[SettingV
 
 async def _read_certificates(cluster: AsyncClient, status: Status) -> list[tuple[str, float | None]]:
     """Return each certificate's owner and expiry as Unix time. The expiry is None if there is no valid certificate."""
-    paths = {"The cluster's authority": AUTHORITY}
+    paths = {"The cluster's certificate authority (CA)": AUTHORITY}
     paths |= {node["name"]: certificate_path(node["name"]) for node in status["nodes"]}
-    paths |= {f"{name} (own certificate)": own_certificate_path(name) for name in await find_own(cluster, status)}
+    paths |= {f"{name} (custom certificate)": own_certificate_path(name) for name in await find_own(cluster, status)}
     return [(name, await _end_of(cluster, path)) for name, path in paths.items()]
 
 

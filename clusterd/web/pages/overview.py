@@ -75,7 +75,7 @@ async def _read_last_backup(cluster: AsyncClient) -> tuple[int, str] | None:
 def _page_of(problem: Problem, names: Mapping[int, str]) -> tuple[str, str]:
     """Return the address and the title of the page that says more about a problem."""
     if guest := problem.get("guest"):
-        return f"/guests/{guest}", f"Guest {guest}"
+        return f"/guests/{guest}", f"VM {guest}"
     if problem["check"] == "links":
         return "/network", "Network"
     if problem["check"] == device_summary.CHECK:

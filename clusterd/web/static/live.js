@@ -63,7 +63,7 @@ function showLive(live) {
   const time = new Date().toLocaleTimeString("en-GB");
   document.documentElement.classList.toggle("stale", !live);
   if (live) asOf = `as of ${time}`;
-  output.textContent = live ? `live, ${asOf}` : `${asOf}: this node does not answer, trying again. If it has a new certificate, reload this page`;
+  output.textContent = live ? `live, ${asOf}` : `${asOf}: this node is not responding; retrying. If it has a new certificate, reload this page`;
 }
 
 function onMessage(message) {
@@ -116,7 +116,7 @@ for (const form of document.querySelectorAll("form[data-preview]")) {
 async function findObstacle() {
   const status = await fetch(location.href, {headers: {"X-Parts": ""}}).then((response) => response.status, () => 503);
   if (status === 401) return "your session has ended. Log in in another tab, then save again.";
-  return status === 503 ? "this node does not answer. Save again when it is back." : "";
+  return status === 503 ? "this node is not responding. Save again when it is back." : "";
 }
 
 function showNotSaved(form, reason) {

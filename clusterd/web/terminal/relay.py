@@ -140,7 +140,7 @@ async def _open_here(browser: WebSocket, credential: str, address: str) -> None:
             await send(json.dumps({"credential": credential, "address": address}) + "\n")
             first = await reader.read(_PIECE)
         if not first:
-            raise OSError("too many are open, or the service has failed; see journalctl -u 'clusterd-terminal@*'")
+            raise OSError("too many terminals, or the service has failed; see journalctl -u 'clusterd-terminal@*'")
         await browser.send_bytes(first)
         await pass_messages(browser, output(), send)
     finally:

@@ -21,7 +21,7 @@ from tests.harness.pages import PHONE, Pages, chromium
 
 ROOT = Path(__file__).resolve().parents[3]
 README = ROOT / "docs/web.png"
-PAGES = ("/", "/nodes", "/nodes/hp2", "/network", "/files", "/files/corosync.conf", "/history", "/login")
+PAGES = ("/", "/nodes", "/nodes/hp2", "/network", "/files", "/files/corosync.conf", "/history", "/options", "/login")
 SIZES: dict[str, dict[str, Any]] = {"desktop": {"viewport": {"width": 1280, "height": 800}}, "phone": PHONE}
 
 

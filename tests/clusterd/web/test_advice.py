@@ -50,7 +50,7 @@ def test_three_ways_lead_out_of_a_loss_of_quorum(node: ServedNode):
     node.run_in_loop(lambda: (node.backend.members.remove(2), node.backend.members.remove(3)))
     node.run_in_loop(lambda: node.backend.set_quorate(False))
     text = Browser(node.path).get("/").text
-    ways = [text.index(one) for one in ("not heard since", 'href="/change/expected"', "clusterctl recover")]
+    ways = [text.index(one) for one in ("not responding since", 'href="/change/expected"', "clusterctl recover")]
     assert ways == sorted(ways) and 'href="/nodes/n2"' in text
     assert 'name="promised"' in Browser(node.path).get("/change/expected").text
 
@@ -82,7 +82,7 @@ def test_an_arbiter_that_refuses_the_node_is_shown_with_its_fix(node: ServedNode
     monkeypatch.setattr(node.backend, "status", lambda: {**status(), "qdevice": DEVICE})
     text = Browser(node.path).get("/nodes").text
     assert "clusterctl arbiter setup 192.0.2.9" in text and "it does not know this cluster" in text
-    assert "not for this part of the cluster" in Browser(node.path).get("/").text
+    assert 'votes <strong class="error">' in Browser(node.path).get("/").text
 
 
 def test_the_disk_of_the_arbiter_is_shown(node: ServedNode, monkeypatch: pytest.MonkeyPatch):

@@ -100,7 +100,7 @@ def test_a_change_of_somebody_else_is_not_overwritten(node: ServedNode, form: di
     with Client(node.path) as cluster:
         cluster.put(DATACENTER, b"keyboard: en-us\n")
     answer = browser.post(ADDRESS, data={"revision": revision, **form})
-    assert "was changed in the meantime" in answer.text and "Replace their version" in answer.text
+    assert "was changed in the meantime" in answer.text and 'id="theirs"' in answer.text
     assert content(node) == "keyboard: en-us\n" and "en-us" in answer.text
     assert revision_in(answer.text) != revision
 

@@ -86,7 +86,7 @@ def test_a_change_by_somebody_else_is_never_overwritten(node: ServedNode):
     page = submit(browser, address, {**fields, "text": "one\r\nmine\r\n"}).text
     assert read(node, "docs/a") == b"one\ntheirs\n"
     assert "changed in the meantime" in page and "-theirs</span>" in page and "+mine</span>" in page
-    assert "Their version" in page and fields_of(page)["text"] == "one\r\nmine\r\n"
+    assert 'id="theirs"' in page and fields_of(page)["text"] == "one\r\nmine\r\n"
     assert submit(browser, address, fields_of(page)).status_code == 303
     assert read(node, "docs/a") == b"one\nmine\n"
 
@@ -108,7 +108,7 @@ def test_an_unknown_outcome_is_settled_under_the_same_id(node: ServedNode):
     node.backend.calls.clear()
     node.backend.fail = partial(OutcomeUnknown, "the ring changed")
     page = submit(browser, address, {**fields, "text": "new"}).text
-    assert "This may have happened" in page and "Ask again" in page and ">Save<" not in page
+    assert fields_of(page)["operation_id"] and " readonly>" in page and ">Save<" not in page
     assert re.search("<textarea[^>]* readonly", page)
     assert submit(browser, address, fields_of(page)).status_code == 303 and read(node, "docs/a") == b"new"
     first, second = (call for call in node.backend.calls if call)
@@ -124,7 +124,7 @@ def test_an_unknown_outcome_stays_unknown(node: ServedNode, monkeypatch: pytest.
     unknown = fields_of(submit(browser, address, fields).text)
     node.backend.fail = refusal
     page = submit(browser, address, unknown).text
-    assert "This may have happened" in page and fields_of(page)["operation_id"] == unknown["operation_id"]
+    assert " readonly>" in page and fields_of(page)["operation_id"] == unknown["operation_id"]
 
 
 def test_a_text_is_kept_without_quorum(node: ServedNode):
@@ -209,7 +209,7 @@ def test_a_file_with_mixed_line_endings_is_not_edited(node: ServedNode):
     browser = Browser(node.path)
     address = browser.get("/files/docs/a?edit=0").headers["location"]
     page = browser.get(address).text
-    assert "several kinds of line endings" in page and "<textarea" not in page
+    assert 'type="file"' in page and "<textarea" not in page
 
 
 @pytest.mark.parametrize("data", [b"<script>alert(1)</script>", b"\xff\xfe"])

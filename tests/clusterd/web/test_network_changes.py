@@ -39,7 +39,7 @@ def test_the_change_on_trial_is_on_every_page(node: ServedNode):
     """With its countdown, what is missing, and a button that rolls it back."""
     trial = {"until": time.time() + 43, "missing": ["no contact with n3"], "changed": ["link 2: added"]}
     text = show_cluster(node, trial=trial)
-    assert "Change on trial." in text and "no contact with n3" in text and "link 2: added" in text
+    assert '<div class="trial">' in text and "no contact with n3" in text and "link 2: added" in text
     assert f'data-until="{trial["until"]}">0:4' in text and 'action="/change/undo"' in text
 
 

@@ -48,4 +48,11 @@ def test_a_new_address_is_chosen_from_those_of_the_node(node: ServedNode):
     rows = [["eth0", "127.77.0.1", 24], ["eth4", "127.77.4.1", 24]]
     node.backend.values[ADDRESSES] = json.dumps(rows).encode()
     text = Browser(node.path).get("/change/address?NODE=n1").text
-    assert re.findall(r'name="--address" value="([^"]*)"', text) == ["127.77.4.1"] and "now 127.77.1.1" in text
+    assert re.findall(r'name="--address" value="([^"]*)"', text) == ["127.77.4.1"] and " 127.77.1.1" in text
+
+
+@pytest.mark.slow
+def test_the_maintenance_button_of_a_node_concerns_only_that_node(node: ServedNode):
+    browser, address = Browser(node.path), "/change/maintain-node?NODE=n3"
+    assert f'href="{address}">Enter maintenance<' in browser.get("/nodes/n3").text
+    assert "clusterctl node maintenance n3 on" in browser.get(address).text

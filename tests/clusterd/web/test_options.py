@@ -46,6 +46,29 @@ def test_every_setting_is_a_known_key():
     assert [convert(one.key) for one in SETTINGS] == [one.key for one in SETTINGS]
 
 
+def keys_on(browser: Browser, address: str) -> list[str]:
+    """Return the configuration keys that a page shows beside its labels."""
+    return re.findall('<code class="key">(.*?)</code>', browser.get(address).text)
+
+
+@pytest.mark.parametrize("user", ["admin", "anna"])
+def test_the_page_shows_the_key_of_each_setting(node: ServedNode, user: str):
+    keys = keys_on(Browser(node.path, user=user), "/options")
+    assert keys == ["totem.cluster_name", *(one.key for one in SETTINGS)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("dialog", ["setting", "reset-setting"])
+@pytest.mark.parametrize("key", ["totem.token", "quorum.auto_tie_breaker"])  # a number and a choice
+def test_a_dialog_shows_the_key_of_its_setting(node: ServedNode, dialog: str, key: str):
+    assert keys_on(Browser(node.path), f"/change/{dialog}?KEY={key}") == [key]
+
+
+def test_the_datacenter_options_show_their_keys(node: ServedNode):
+    keys = keys_on(Browser(node.path), "/options/datacenter")
+    assert keys == ["migration: network", "migration: type", "next-id: lower", "next-id: upper"]
+
+
 @pytest.mark.slow
 def test_a_setting_is_changed_with_a_command(node: ServedNode):
     page = Browser(node.path).get("/change/setting?KEY=totem.confirm").text

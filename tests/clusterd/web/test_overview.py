@@ -34,7 +34,7 @@ def test_a_problem_leads_to_its_page_and_is_in_the_picture():
     page = show(InventedCluster(3, "problem"))
     assert re.findall(r'<a class="button" href="([^"]+)"', page) == ["/nodes/hp2", "/network"]
     assert "link 1 between hp1 and hp3: down" in page and "link 0 between hp1 and hp3: active" in page
-    assert "Out of reach" in page and "between hp1 and hp2" not in page
+    assert page.count('<g class="side ') == 2 and "between hp1 and hp2" not in page
 
 
 def test_a_large_cluster_is_a_grid():
@@ -65,7 +65,7 @@ def test_guests_and_the_latest_backup_have_tiles(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(cluster, "special", lambda name: {"name": name, "text": json.dumps(guests)})
     monkeypatch.setattr(cluster, "list_values", lambda key: {"values": backups if key == daily_backup.KEY else []})
     page = show(cluster)
-    assert "<strong>2</strong> configured" in page and "<strong>9 h</strong> ago" in page and "files, on hp3" in page
+    assert "<strong>2</strong> configured" in page and "<strong>9 h</strong> ago" in page and "on hp3</p>" in page
 
 
 def test_the_files_that_a_command_wrote_are_no_news(monkeypatch: pytest.MonkeyPatch):

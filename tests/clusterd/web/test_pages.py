@@ -120,7 +120,7 @@ def test_nodes_show_what_happens_without_them(node: ServedNode):
     """The page can be reduced to the nodes that are online or offline."""
     browser = Browser(node.path)
     text = browser.get("/nodes").text
-    assert text.count("the others continue") == 3 and "/nodes/n1" in text
+    assert text.count("keeps working") == 3 and "/nodes/n1" in text
     assert "No node is offline" in browser.get("/nodes?only=offline").text
 
 
@@ -151,15 +151,15 @@ def test_the_page_of_a_node_lists_its_guests(node: ServedNode, monkeypatch: pyte
 def test_the_page_of_an_offline_node_has_no_outdated_values():
     with served(InventedCluster(3, "problem")) as browser:
         online, offline = (browser.get(f"/nodes/{name}").text for name in ("hp3", "hp2"))
-    assert "If this node is off" in online and "running since" in online and "ms</td>" in online
-    assert "If this node is off" not in offline and "running since" not in offline and "ms</td>" not in offline
+    assert "<dt>If this node" in online and "running since" in online and "ms</td>" in online
+    assert "<dt>If this node" not in offline and "running since" not in offline and "ms</td>" not in offline
 
 
 def test_the_loss_of_quorum_leaves_guests_running():
     with served(InventedCluster(2, "healthy")) as browser:
         assert browser.get("/nodes").text.count("the cluster becomes read-only") == 2
     with served(InventedCluster(3, "lost")) as browser:
-        assert "Running programs and guests continue." in browser.get("/").text
+        assert "guests keep running" in browser.get("/").text
 
 
 def test_a_single_node_is_a_risk():

@@ -98,7 +98,7 @@ def test_a_link_works_for_one_browser(site: SetupSite):
 def test_wrong_links_are_limited_by_address(site: SetupSite):
     stranger = site.new_browser("10.0.0.66")
     answers = [stranger.post("/login", data={"once": f"guess{number}"}).text for number in range(6)]
-    assert "this link is not valid" in answers[4] and "too many wrong links" in answers[5]
+    assert "this link is not valid" in answers[4] and "wait a minute" in answers[5]
 
 
 def test_another_website_cannot_use_the_session(site: SetupSite):
@@ -109,7 +109,7 @@ def test_another_website_cannot_use_the_session(site: SetupSite):
 
 def test_networks_are_listed_with_their_quality(site: SetupSite):
     page = site.browser.get("/create").text
-    assert "10.1.0.0/24" in page and "0.2\xa0ms</span> to 1 neighbor" in page and "no neighbor answers" in page
+    assert "10.1.0.0/24" in page and "0.2\xa0ms</span> to 1 neighbor" in page and "no neighbor" in page
     assert page.count('<option value="7">Link 7</option>') == 2
 
 

@@ -156,7 +156,7 @@ def test_a_terminal_that_closes_at_once_is_explained(node: ServedNode, login: Fa
     """systemd does so if too many terminals are open."""
     login.prompt = b""
     with Browser(node.path).websocket_connect(SERVER + HERE, headers={"origin": ORIGIN}) as browser:
-        assert b"No terminal on n1: too many are open" in browser.receive_bytes()
+        assert b"journalctl -u 'clusterd-terminal@*'" in browser.receive_bytes()
 
 
 def test_not_even_a_node_can_name_another_address(node: ServedNode, login: FakeTerminal):

@@ -24,7 +24,7 @@ def test_two_people_edit_the_same_file(pages: Pages) -> None:
         page.get_by_role("button", name="Save").click()
         expect(page.locator(".output .removed")).to_have_text("-theirs")
         expect(text).to_have_value("one\nmine\n")
-        page.get_by_role("button", name="Replace their version").click()
+        page.get_by_role("button", name="Overwrite").click()
         expect(page).to_have_url(pages.address("/files/notes"))
         assert other.cat("notes", linearizable=True)["data"] == b"one\r\nmine\r\n"
 

@@ -126,12 +126,12 @@ def test_a_page_survives_the_restart_of_its_node(pages: Pages) -> None:
     live = page.locator("#live")
     expect(live).to_contain_text("live")
     pages.cluster.kill(1)
-    expect(live).to_contain_text("does not answer")
+    expect(live).to_contain_text("not responding")
     expect(bar(page).get_by_text("No contact with n1")).to_be_visible()
     expect(page.get_by_role("link", name="n2")).to_be_visible()
     pages.cluster.start(1)
     expect(live).to_contain_text("live")
-    expect(live).not_to_contain_text("does not answer")
+    expect(live).not_to_contain_text("not responding")
 
 
 def test_old_figures_are_not_live_if_only_the_daemon_hangs(pages: Pages) -> None:
@@ -141,9 +141,9 @@ def test_old_figures_are_not_live_if_only_the_daemon_hangs(pages: Pages) -> None
     live = page.locator("#live")
     expect(live).to_contain_text("live")
     pages.cluster.pause(1)
-    expect(live).to_contain_text("does not answer")
+    expect(live).to_contain_text("not responding")
     pages.cluster.resume(1)
-    expect(live).not_to_contain_text("does not answer")
+    expect(live).not_to_contain_text("not responding")
 
 
 def test_a_logout_ends_the_other_tabs_but_keeps_what_was_typed(pages: Pages) -> None:
