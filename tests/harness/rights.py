@@ -18,7 +18,7 @@ def _table(heading: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.split("|")[1:-1]] for line in (header, *rows)]
 
 
-(_, *ROLES), *_RIGHTS = _table("Rights")
+(_, *ROLES), *_RIGHTS = _table("Permissions")
 _HOLDERS = {right: {role for role, cell in zip(ROLES, cells, strict=True) if cell} for right, *cells in _RIGHTS}
 SOCKET, MOUNT, PVE2 = (
     {name: row[0] for row in _table("Operations")[1:] for name in re.findall(r"`(\w+)`", row[column])}

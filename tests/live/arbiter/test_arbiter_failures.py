@@ -25,16 +25,16 @@ pytestmark = [
 POWER = {"node 1": 0, "node 2": 1, "arbiter": 2}
 """Failure -> the host that loses power."""
 LINES = {
-    "line 1-2": {(0, 1), (1, 0)},
-    "line 1-arbiter": {(0, 2), (2, 0)},
-    "line 2-arbiter": {(1, 2), (2, 1)},
-    "line 1-2, to node 2": {(0, 1)},
-    "line 1-2, to node 1": {(1, 0)},
-    "both lines to the arbiter": {(0, 2), (2, 0), (1, 2), (2, 1)},
+    "link 1-2": {(0, 1), (1, 0)},
+    "link 1-arbiter": {(0, 2), (2, 0)},
+    "link 2-arbiter": {(1, 2), (2, 1)},
+    "link 1-2, to node 2": {(0, 1)},
+    "link 1-2, to node 1": {(1, 0)},
+    "both links to the arbiter": {(0, 2), (2, 0), (1, 2), (2, 1)},
 }
 """Failure -> the directions in which packets are lost, from host to host."""
-ONE_WAY = ("line 1-2, to node 2", "line 1-2, to node 1")
-VARIANTS = {**dict.fromkeys(ONE_WAY, "line 1-2"), "both lines to the arbiter": "arbiter"}
+ONE_WAY = ("link 1-2, to node 2", "link 1-2, to node 1")
+VARIANTS = {**dict.fromkeys(ONE_WAY, "link 1-2"), "both links to the arbiter": "arbiter"}
 """Failure -> the one in the table with the same outcome."""
 NAMES = {"none": [], "1": [1], "2": [2], "both": [1, 2]}
 
@@ -121,7 +121,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 def exchange_nodes(failure: str) -> str:
     """Return the same failure with the nodes' numbers exchanged."""
-    if failure.startswith("line 1-2"):
+    if failure.startswith("link 1-2"):
         return failure
     return failure.translate({ord("1"): "2", ord("2"): "1"})
 
