@@ -37,17 +37,17 @@ needs_qemu = pytest.mark.needs(QEMU, "qemu-img")
 
 
 class Command:
-    """A `clusterctl guest` command with --json. It runs in the background, or else in this process, which is faster."""
+    """A `clusterctl` command with --json. It runs in the background, or else in this process, which is faster."""
 
     def __init__(self, socket: str, words: tuple[object, ...], background: bool) -> None:
-        self._words = ["--socket", socket, "--json", "guest", *map(str, words)]
-        command = [sys.executable, "-m", "clusterd.cli", *self._words]
+        self.words = ["--socket", socket, "--json", *map(str, words)]
+        command = [sys.executable, "-m", "clusterd.cli", *self.words]
         self.process = subprocess.Popen(command, cwd=ROOT, stdout=-1, stderr=-1, text=True) if background else None
 
     def wait(self) -> tuple[int, Row]:
         if self.process is None:
             with redirect_stdout(io.StringIO()) as printed:
-                status = main(self._words)
+                status = main(self.words)
             return status, json.loads(printed.getvalue())
         output, errors = self.process.communicate(timeout=60)
         assert output and "Traceback" not in errors, errors
@@ -82,13 +82,17 @@ class Site:
     # commands and queries
 
     def begin(self, *words: object, node: int = 3) -> Command:
-        return Command(self.cluster.lab.socket(node), words, background=True)
+        return Command(self.cluster.lab.socket(node), ("guest", *words), background=True)
 
     def attempt(self, *words: object, node: int = 3) -> Command:
-        return Command(self.cluster.lab.socket(node), words, background=False)
+        return Command(self.cluster.lab.socket(node), ("guest", *words), background=False)
 
     def run(self, *words: object, node: int = 3) -> Row:
         return self.attempt(*words, node=node).succeeds()
+
+    def ha(self, *words: object, node: int = 3) -> Command:
+        """Like `attempt`, but for `clusterctl ha` instead of `clusterctl guest`."""
+        return Command(self.cluster.lab.socket(node), ("ha", *words), background=False)
 
     def put(self, path: str, text: str, node: int = 3) -> None:
         with self.cluster.client(node) as client:
@@ -113,12 +117,19 @@ class Site:
         """Return the state that a node reports."""
         return self.report(node).guests.get(vmid, reports.GuestState()).state
 
-    def wait_problem(self, text: str, node: int = 3) -> Row:
+    def wait_problem(self, code: str, *, mentions: str = "", node: int = 3, **fields: object) -> Row:
+        """Wait until a node shows a problem with this code and these fields, such as `guest`, and return it.
+
+        mentions: a part of its text, for codes that have several causes.
+        """
+        wanted = {"code": code, **fields}
+
         def find() -> list[Row]:
             with self.cluster.client(node) as client:
-                return [one for one in full_status(client)["problems"] if text in one["text"]]
+                problems = full_status(client)["problems"]
+            return [one for one in problems if wanted.items() <= one.items() and mentions in one["text"]]
 
-        return wait_until(find, f"the problem {text!r}")[0]
+        return wait_until(find, f"the problem {wanted} {mentions}")[0]
 
     def paths(self, node: int) -> HostPaths:
         return HostPaths(self.folder / f"n{node}")

@@ -96,7 +96,7 @@ def test_a_template_stays_as_it_is_while_clones_are_linked_to_it(site: Site) -> 
     linked, full = (site.run("clone", base, site.next_number(), *more)["id"] for more in ((), ("--full",)))
     assert not list_identities(keys_of(site, base)) & list_identities(keys_of(site, linked))
     for words in (("set", "template=0"), ("destroy", "--yes"), ("resize", "ide0", "1G"), ("migrate", "n2")):
-        assert f"it is the base of guest {linked} (" in site.attempt(words[0], base, *words[1:]).fails(6)
+        assert f"linked clones (VM {linked})" in site.attempt(words[0], base, *words[1:]).fails(6)
     site.put(guest_path("n1", base), site.read(guest_path("n1", base)).replace("template: 1\n", ""))
     assert "cannot be started" in site.attempt("start", base).fails(6)
     site.run("start", linked)
@@ -123,7 +123,7 @@ def test_a_linked_clone_is_replicated_moved_back_and_forth_and_taken(site: Site)
     site.check_runs_only_on(vmid, 1)
     site.run("replicate", vmid, "n2")
     lose(site)
-    site.run("take", vmid, "--from", "n1", "--yes", "--use-copy")
+    site.run("recover", vmid, "--from", "n1", "--yes", "--use-replica")
     assert site.read_disk(site.images(vmid, 2) / f"vm-{vmid}-disk-0.qcow2")[1] == data
     site.run("start", vmid)
     site.wait_counting(vmid)
@@ -167,7 +167,7 @@ def test_a_removed_disk_stays_until_it_is_removed_again(site: Site) -> None:
         ("Cores=2", "is not a key"),
         ("cores=many", "cores: expected a whole number"),
         ("hostpci0=01:00", "passthrough is not supported"),
-        ("scsi1=local:1/vm-1-disk-0.raw", "does not belong to guest"),
+        ("scsi1=local:1/vm-1-disk-0.raw", "does not belong to"),
         ("scsi1=nowhere:1", "there is no such storage"),
         ("scsi1=local:0,import-from=local:import/none.qcow2", "does not exist"),
         ("name=a\nargs: -drive", "line break"),
@@ -245,7 +245,7 @@ def test_a_backup_opens_with_standard_tools_and_is_restored_beside_its_original(
     count, rest = site.read_disk(folder / "ide0.qcow2")
     assert count and rest == data
     assert [(row["backup"], row["nodes"]) for row in site.run("backups", vmid)["backups"]] == [(name, ["n1"])]
-    assert "exists already" in site.attempt("restore", name, vmid).fails(6)
+    assert "already exists" in site.attempt("restore", name, vmid).fails(6)
     new = site.run("restore", name, site.next_number(), "--on", "n2")["id"]
     assert not list_identities(keys_of(site, vmid)) & list_identities(keys_of(site, new))
     assert site.read_disk(site.images(new, 2) / f"vm-{new}-disk-0.qcow2") == (count, data)
@@ -309,6 +309,6 @@ def test_a_guest_that_cannot_boot_is_reported_and_its_console_says_why(site: Sit
     vmid, good = site.add_guest(vga="serial0"), site.start_guest()
     (site.images(vmid, 1) / f"vm-{vmid}-disk-0.raw").write_bytes(bytes(1 << 20))
     site.run("start", vmid)
-    assert site.wait_problem(f"guest {vmid} has not booted")["fix"] == f"clusterctl guest console {vmid}"
+    assert site.wait_problem("guest_not_booted", guest=vmid)["fix"] == f"clusterctl guest console {vmid}"
     wait_until(lambda: b"No bootable device" in site.paths(1).console(vmid).read_bytes(), "the firmware's message")
     assert not any(one.guest == good for one in site.report(1).troubles)

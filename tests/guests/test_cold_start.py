@@ -37,7 +37,7 @@ def test_a_guest_that_has_moved_meanwhile_is_not_started_twice(site: Site) -> No
     site.kill_node(1)
     site.cluster.wait_ring(2, 3)
     site.cluster.wait_writable(3)
-    site.run("take", moved, "--from", "n1", "--yes")
+    site.run("recover", moved, "--from", "n1", "--yes")
     site.cluster.cut("1", "2,3")
     site.boot(1)
     site.cluster.heal()
@@ -55,13 +55,13 @@ def test_a_late_storage_is_waited_for_and_then_reported(site: Site) -> None:
     (site.folder / f"away-{late}").rename(site.images(late, None))
     site.check_runs_only_on(local, 1)
     site.check_runs_only_on(late, 1)
-    assert "does not exist" in site.wait_problem(f"guest {missing} did not start after the boot")["text"]
+    assert "does not exist" in site.wait_problem("guest_not_started", guest=missing, severity="error")["text"]
 
 
 def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Site) -> None:
     """One node of three has returned, and the administrator has lowered the expected votes."""
     protected, ordinary = site.start_guest(shared=True, direct=True), site.add_guest(onboot=1)
-    site.run("protect", protected)
+    site.ha("add", protected).succeeds()
     site.cluster.wait_equal()
     site.cluster.stop(3)
     site.cluster.stop(2)
@@ -70,7 +70,8 @@ def test_a_protected_guest_that_cannot_start_does_not_delay_the_others(site: Sit
     with site.cluster.client(1) as client:
         wait_until(lambda: client.set_expected(1), "a lower quorum")
     site.wait_counting(ordinary)
-    assert "a protected guest cannot start" in site.report(1).troubles[0].text and site.qemus(protected) == []
+    trouble = site.report(1).troubles[0]
+    assert trouble.guest == protected and "clusterctl ha remove" in trouble.fix and site.qemus(protected) == []
 
 
 def test_release_starts_the_held_guests_that_would_start_after_a_boot(site: Site) -> None:
@@ -79,7 +80,7 @@ def test_release_starts_the_held_guests_that_would_start_after_a_boot(site: Site
         client.mkdir(HELD_GUESTS, parents=True)
         for vmid in (wanted, other):
             client.put(hold_path(vmid), held_guests.TEXT)
-        assert "guest release" in site.wait_problem("are held")["fix"]
+        assert "guest release" in site.wait_problem("guests_held")["fix"]
         site.run("release", "--dry-run")
         assert site.qemus(wanted) == []
         assert site.run("release", "--yes")["started"] == [wanted]

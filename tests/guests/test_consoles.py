@@ -114,7 +114,7 @@ def test_qemu_gets_the_connection_of_a_screen(service: Service) -> None:
         service.viewers[0].close()
         with pytest.raises(WebSocketDisconnect):
             browser.receive_bytes()
-    assert "the screen of guest 100 was opened (by admin@pve from 10.0.0.9)" in str(service.node.backend.entries)
+    assert "the console of VM 100 was opened (by admin@pve from 10.0.0.9)" in str(service.node.backend.entries)
 
 
 def test_a_qemu_is_read_at_a_limited_rate(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -178,7 +178,8 @@ def test_an_endless_request_is_refused(service: Service) -> None:
 def test_a_qemu_without_a_screen_is_not_given_the_connection(service: Service) -> None:
     """Version 0.3.0 starts every QEMU so."""
     service.servers = []
-    assert service.ask()["error"]["message"] == "guest 100 was started without a screen"
+    error = service.ask()["error"]
+    assert error["code"] == "CONFLICT" and "`vga`" in error["hint"]
     assert not service.viewers
 
 
@@ -195,7 +196,8 @@ def test_a_screen_ends_with_its_users_rights(service: Service, monkeypatch: pyte
 def test_a_node_without_the_service_is_named(service: Service) -> None:
     Path(socket_path(service.node.path)).unlink()
     with service.open("screen") as browser:
-        assert browser.receive_json()["error"]["message"] == "clusterd-guests does not answer on n1"
+        error = browser.receive_json()["error"]
+    assert error["code"] == "FAILED" and "clusterd-guests" in error["message"] and "n1" in error["message"]
 
 
 def test_a_guests_page_leads_administrators_to_its_consoles(service: Service) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Callable
 from types import SimpleNamespace
@@ -10,10 +11,12 @@ from typing import Any
 import pytest
 
 from clusterd.cli.root import ROOT
+from clusterd.client import AsyncClient
 from clusterd.web.worker.job import Job
 from clusterd.web.worker.messages import Order
 from clusterd.web.worker.workflows import run_workflow
 from guests.admin.session import Session
+from guests.config.guest_file import guest_path
 from guests.web.dialogs import DIALOGS
 from guests.web.workflows import WORKFLOWS
 from tests.clusterd.conftest import ServedNode, serve  # noqa: F401
@@ -21,12 +24,22 @@ from tests.clusterd.web.browser import FakeUsers
 
 
 @pytest.fixture(autouse=True)
-def _serve_node(serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
-    monkeypatch.setenv("CLUSTERD_SOCKET", serve(users=FakeUsers()).path)
+def node(serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch) -> ServedNode:  # noqa: F811
+    served = serve(users=FakeUsers())
+    monkeypatch.setenv("CLUSTERD_SOCKET", served.path)
+    return served
 
 
-def test_every_dialog_has_a_workflow() -> None:
-    assert {name.replace("-", " ") for name in DIALOGS} == WORKFLOWS.keys()
+async def test_every_dialog_has_a_workflow(node: ServedNode) -> None:
+    owners = json.dumps({"ids": {"100": {"node": "n1", "type": "qemu"}}})
+    node.backend.special = lambda name: {"name": name, "text": owners}
+    request: Any = SimpleNamespace(query_params={"ID": "100"})
+    async with AsyncClient(node.path) as client:
+        await client.mkdir("nodes/n1/qemu-server", parents=True)
+        await client.put(guest_path("n1", 100), b"memory: 32\n")
+        status = await client.status()
+        dialogs = [await build(request, client, status) for build in DIALOGS.values()]
+    assert sorted(dialog.command for dialog in dialogs) == sorted(WORKFLOWS)
 
 
 def test_a_viewer_cannot_create_a_guest(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
@@ -35,7 +48,7 @@ def test_a_viewer_cannot_create_a_guest(monkeypatch: pytest.MonkeyPatch, capsys:
     assert "anna" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize(("consent", "status", "confirmed"), [({}, 2, [None]), ({"--use-copy": "on"}, 0, [None, 7])])
+@pytest.mark.parametrize(("consent", "status", "confirmed"), [({}, 2, [None]), ({"--use-replica": "on"}, 0, [None, 7])])
 def test_a_copy_is_only_used_with_consent(
     monkeypatch: pytest.MonkeyPatch, consent: dict[str, str], status: int, confirmed: list[int | None]
 ) -> None:
@@ -50,7 +63,7 @@ def test_a_copy_is_only_used_with_consent(
 
     monkeypatch.setattr(Session, "read_guest", read_guest)
     monkeypatch.setattr(Session, "ask", ask)
-    order = Order("guest take", {"ID": "100", "--from": "n2", "--to": "n1", **consent})
+    order = Order("guest recover", {"ID": "100", "--from": "n2", "--to": "n1", **consent})
     assert (Job(order).run(run_workflow), asked) == (status, confirmed)
 
 

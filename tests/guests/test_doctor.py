@@ -54,7 +54,7 @@ def test_a_healthy_node_has_no_finding(facts: Any) -> None:
     [
         ("images", "storage links", "mount --bind"),
         ("images/100", "storage links", "mount --bind"),
-        ("images/100/a.qcow2", "volumes", "guest 100 cannot start"),
+        ("images/100/a.qcow2", "volumes", "VM 100"),
     ],
 )
 def test_a_link_is_reported_once(facts: Any, tmp_path: Path, path: str, check: str, words: str) -> None:

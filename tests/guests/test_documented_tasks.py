@@ -19,8 +19,9 @@ pytestmark = [pytest.mark.full, needs_qemu]
 
 def follow(site: Site, code: str, vmid: int) -> None:
     for line in command_lines(re.sub(r"\b100\b", str(vmid), code).replace("hp", "n")):
-        words = line.removeprefix("clusterctl guest ").split()
-        site.run(*words, *(["--yes"] if words[0] in ("take", "release") else []))
+        _, group, *words = line.split()
+        attempt = {"guest": site.attempt, "ha": site.ha}[group]
+        attempt(*words, *(["--yes"] if words[0] in ("recover", "release") else [])).succeeds()
 
 
 def test_moving_and_replicating(site: Site) -> None:
@@ -33,14 +34,14 @@ def test_moving_and_replicating(site: Site) -> None:
 
 def test_protecting(site: Site) -> None:
     vmid = site.start_guest(shared=True, direct=True)
-    follow(site, example("docs/how-to/set-up-high-availability.md", "protect"), vmid)
+    follow(site, example("docs/how-to/set-up-high-availability.md", "ha add"), vmid)
     assert site.read(f"ha/guests/{vmid}")
 
 
 def test_taking_from_a_dead_node(site: Site) -> None:
     vmid = site.start_guest(shared=True, direct=True)
     lose(site)
-    follow(site, example("docs/failures/a-vm-is-down.md", "take"), vmid)
+    follow(site, example("docs/failures/a-vm-is-down.md", "guest recover"), vmid)
     assert site.qemus(vmid) == [3]
 
 

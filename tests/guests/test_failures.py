@@ -36,7 +36,7 @@ def test_a_source_that_dies_while_memory_is_copied_leaves_the_guest_down(site: S
     check_target_is_clean(site, vmid)
     assert site.qemus(vmid) == [] and site.owner(vmid) == "n1"
     if part == "node":
-        site.run("take", vmid, "--from", "n1", "--yes")
+        site.run("recover", vmid, "--from", "n1", "--yes")
     site.run("start", vmid)
     site.wait_counting(vmid)
 
@@ -68,7 +68,7 @@ def test_a_start_on_the_rebooted_source_voids_a_late_commit(site: Site) -> None:
 def test_a_target_that_hangs_before_it_commits_loses_the_guest(site: Site) -> None:
     vmid = site.start_guest()
     with migrating(site, vmid, "commit") as moving:
-        assert "has not taken the guest within 5 s" in moving.fails(1)
+        assert "within 5 s" in moving.fails(1)
         site.wait_counting(vmid)
     site.check_runs_only_on(vmid, SOURCE)
     check_target_is_clean(site, vmid)
@@ -93,7 +93,7 @@ def test_without_quorum_at_the_commit_both_sides_stay_paused(site: Site) -> None
     wait_until(lambda: site.state(vmid, SOURCE) == site.state(vmid, TARGET) == "undecided", "undecided")
     counted = site.counts(vmid)
     assert site.run("status", vmid, node=SOURCE)["state"] == "undecided"
-    site.wait_problem("only a majority can decide its migration", node=SOURCE)
+    site.wait_problem("guest_undecided", guest=vmid, node=SOURCE)
     assert "is busy" in site.attempt("start", vmid, node=SOURCE).fails(6)
     assert site.counts(vmid) == counted and site.qemus(vmid) == [SOURCE, TARGET]
     site.repair()
@@ -119,7 +119,7 @@ def test_a_full_disk_on_the_target_aborts_the_migration(site: Site) -> None:
     site.images(vmid, TARGET).mkdir(parents=True)
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "tmpfs", site.images(vmid, TARGET)], check=True)
     try:
-        assert "No space left on device; guest" in site.attempt("migrate", vmid, "n2", "--online").fails(1)
+        assert f"No space left on device; VM {vmid}" in site.attempt("migrate", vmid, "n2", "--online").fails(1)
         site.check_runs_only_on(vmid, SOURCE)
         check_target_is_clean(site, vmid)
     finally:

@@ -51,7 +51,7 @@ def test_a_tpm_that_has_died_is_reported_and_prevents_a_move(site: Site) -> None
     site.run("set", vmid, "tpmstate0=shared:1")
     site.run("start", vmid)
     os.kill(children_of(children_of(site.qemu(vmid, 1).pid)[-1])[0], signal.SIGKILL)
-    fix = site.wait_problem(f"guest {vmid} has lost its TPM")["fix"]
+    fix = site.wait_problem("guest_without_tpm", guest=vmid)["fix"]
     assert "has lost its TPM" in site.attempt("migrate", vmid, "n2", "--online").fails(6)
     site.wait_counting(vmid)
     for command in fix.split(" && "):
@@ -68,8 +68,8 @@ def test_a_hanging_storage_is_reported_and_blocks_neither_its_guest_nor_other_ba
             backup = site.begin("backup", vmid, "nas")
             reached()
             faults.enter_context(hanging(nas))
-        assert "storage nas does not answer" in backup.fails(1)
-        site.wait_problem("storage nas does not answer on n1")
+        assert "storage nas is not responding" in backup.fails(1)
+        assert "n1" in site.wait_problem("storage_hangs", mentions="storage nas")["text"]
         listed = site.run("backups", vmid)
         assert [row["backup"] for row in listed["backups"]] == [good]
         site.run("stop", vmid)
@@ -91,7 +91,7 @@ def test_a_node_that_cannot_write_to_the_disks_is_no_standby(site: Site, nas: Pa
     site.run("replicate", vmid, "n2")
     subprocess.run(["mount", "-o", "remount,ro", nas], check=True)
     site.run("set", vmid, "cores=2")  # otherwise, the next check takes a minute
-    site.wait_problem("n2: storage nas is read-only")
+    site.wait_problem("guest_no_standby", guest=vmid, mentions="n2: storage nas is read-only")
 
 
 @pytest.mark.needs("root")
@@ -136,7 +136,8 @@ def test_the_end_of_a_qemu_is_reported_with_its_node_and_its_last_message(site: 
         reached()
         (qemu := site.paths(1).process(f"{vmid}-disks")).send(signal.SIGTERM)
         wait_until(lambda: not qemu.exists(), "its end")
-    assert "n1: QEMU has ended; its last message: terminating on signal 15" in copy.fails(1)
+    error = copy.fails(1)
+    assert "n1: QEMU" in error and "terminating on signal 15" in error
 
 
 def test_an_unfinished_volume_on_a_removed_storage_does_not_block_its_guest(site: Site) -> None:

@@ -135,7 +135,7 @@ def test_a_restart_touches_no_guest_and_stopping_its_unit_shuts_it_down(nodes: l
     wait_until(lambda: host.run_line("qm status 106", check=False).stdout == "status: running\n")
     assert main_pid(host) == pid
     host.run("systemctl", "stop", UNIT)
-    wait_until(lambda: "has switched itself off" in host.run(CTL, "guest", "log", "106").stdout)
+    wait_until(lambda: "powered itself off" in host.run(CTL, "guest", "log", "106").stdout)
     host.run("systemctl", "start", UNIT, check=False)
     wait_until(lambda: main_pid(host) == "0")
     host.run(CTL, "wait-quorum", "--timeout", "30")
@@ -148,7 +148,7 @@ def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHo
     A new service replaces the guard, which kills nothing.
     """
     host, _ = owner_first(nodes)
-    refusal = host.run(CTL, "guest", "protect", "106", check=False).stderr
+    refusal = host.run(CTL, "ha", "add", "106", check=False).stderr
     assert "2 of the 3 votes" in refusal and "watchdog" in refusal
     host.run("systemctl", "start", "clusterd-guests-guard")
     host.run_line("echo 10 > /run/clusterd-guests/106/patience")

@@ -53,7 +53,7 @@ def test_r173_the_console_follows_a_guest_and_passes_keys(site: Site) -> None:
         site.run("migrate", vmid, "n2", "--online")
         assert b"on n2" in console.stderr.readline()
         output, errors = console.communicate(b"q", timeout=20)
-    assert (console.returncode, errors) == (0, b"[guest %d is off]\n" % vmid)
+    assert (console.returncode, errors) == (0, b"[VM %d is off]\n" % vmid)
     shown = list(map(int, output.split()[1:]))
     assert shown == site.counts(vmid)[shown[0] - 1 :]
 
@@ -79,7 +79,7 @@ def test_a_guest_runs_on_while_its_service_and_its_daemon_restart(site: Site) ->
     assert site.stop_service(1, signal.SIGTERM) == 0
     assert site.run("status", vmid)["state"] is None
     assert "clusterd-guests is not running on n1" in site.attempt("stop", vmid).fails(1)
-    site.wait_problem(f"not running on n1, which has guest {vmid}")
+    assert "n1" in site.wait_problem("guests_service_down", mentions=f"VM {vmid}")["text"]
     site.start_services(1)
     site.stop_service(1)
     site.cluster.kill(1)
@@ -107,7 +107,7 @@ def test_without_quorum_guests_run_on_and_nothing_starts_or_moves(site: Site) ->
 def test_a_crash_of_qemu_is_reported_until_the_next_start(site: Site) -> None:
     vmid = site.start_guest()
     site.kill_qemu(vmid, 1)
-    assert site.wait_problem(f"guest {vmid} is down")["severity"] == "error"
+    assert site.wait_problem("guest_crashed", guest=vmid)["severity"] == "error"
     assert "has crashed or was killed" in site.run("log", vmid)["lines"][-1]
     site.run("start", vmid)
     assert site.report(1).troubles == []
@@ -213,7 +213,7 @@ def test_r242_simultaneous_commands_get_different_numbers(site: Site) -> None:
     assert sorted(command.succeeds()["id"] for command in commands) == list(range(100, 106))
     reserved = int(site.read("reserved-ids").split()[0])
     assert site.run("create", reserved)["id"] == reserved
-    assert f"guest {reserved} exists already" in site.attempt("create", reserved, node=1).fails(6)
+    assert f"{reserved} already exists" in site.attempt("create", reserved, node=1).fails(6)
 
 
 def test_r246_the_range_of_numbers_is_not_a_limit(site: Site) -> None:
@@ -253,7 +253,7 @@ def test_we_stand_back_where_proxmox_manages_the_guests(site: Site) -> None:
         site.cluster.start(1)
         site.cluster.wait_complete()
         site.start_services(1, wait=False)
-        wait_until(lambda: "standing back" in (site.folder / "n1/services.log").read_text(), "the service")
+        wait_until(lambda: "not managing guests" in (site.folder / "n1/services.log").read_text(), "the service")
         assert "Proxmox VE runs on n2" in site.attempt("start", vmid).fails(6)
         assert site.qemus(vmid) == []
         client.set_value("kv/version-info", b"")
@@ -262,8 +262,15 @@ def test_we_stand_back_where_proxmox_manages_the_guests(site: Site) -> None:
 
 def test_a_repeated_command_changes_nothing(site: Site) -> None:
     vmid = site.add_guest(shared=True, direct=True)
-    for words in (["start"], ["migrate", "n2", "--online"], ["protect"], ["unprotect"], ["shutdown"], ["stop"]):
-        site.run(words[0], vmid, *words[1:])
+    for command in (
+        site.attempt("start", vmid),
+        site.attempt("migrate", vmid, "n2", "--online"),
+        site.ha("add", vmid),
+        site.ha("remove", vmid),
+        site.attempt("shutdown", vmid),
+        site.attempt("stop", vmid),
+    ):
+        command.succeeds()
         before = site.cluster.wait_equal()
-        site.run(words[0], vmid, *words[1:])
-        assert site.cluster.wait_equal() == before, words
+        command.succeeds()  # runs it again
+        assert site.cluster.wait_equal() == before, command.words

@@ -110,7 +110,7 @@ def test_it_is_trimmed_replicated_moved_and_taken(site: Site, vmid: int) -> None
     site.kill_node(1)
     site.cluster.wait_ring(2, 3)
     site.cluster.wait_writable(3)
-    assert site.run("take", vmid, "--from", "n1", "--use-copy", "--yes")["node"] == "n2"
+    assert site.run("recover", vmid, "--from", "n1", "--use-replica", "--yes")["node"] == "n2"
     site.paths(2).console(vmid).write_bytes(b"")
     with closing(Shell(site, vmid, 2)) as shell:
         assert shell("cat /data/mark") == "kept"
@@ -135,7 +135,7 @@ def test_it_is_slowed_down_while_it_writes_faster_than_its_backup_is_copied(site
     with closing(Shell(site, vmid)) as shell, site.holding(1, "speed"):
         shell("while :; do dd if=/dev/zero of=/data/busy bs=1M count=16 oflag=direct conv=notrunc; done &>/dev/null &")
         made = site.run("backup", vmid)
-        assert made["frozen"] and "slowed down" in made["warnings"][0]
+        assert made["frozen"] and "throttled" in made["warnings"][0]
         assert shell("timeout 60 dd if=/dev/zero of=/data/x bs=1M count=16 conv=fsync 2>/dev/null; echo $?") == "0"
 
 
@@ -182,7 +182,7 @@ def test_its_network_returns_with_its_bridge(site: Site, vmid: int) -> None:
     with closing(Shell(site, vmid)) as shell:
         subprocess.run(["ip", "link", "delete", BRIDGE], check=True)
         try:
-            assert site.wait_problem(f"guest {vmid} has lost its network")["fix"] == f"ifup {BRIDGE}"
+            assert site.wait_problem("guest_without_network", guest=vmid)["fix"] == f"ifup {BRIDGE}"
         finally:
             add_bridge()
         assert shell("echo back") == "back"

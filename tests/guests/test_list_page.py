@@ -27,4 +27,5 @@ ROWS: list[Any] = [
     ],
 )
 def test_search_and_order(find: str, sort: str, found: list[int]) -> None:
-    assert [row["id"] for row in select_guests(ROWS, find, sort)] == found
+    rows: list[Any] = [{**row, "template": False} for row in ROWS]
+    assert [row["id"] for row in select_guests(rows, find, sort)] == found

@@ -105,7 +105,7 @@ def test_a_busy_guest_gets_a_longer_pause_up_to_the_limit(site: Site) -> None:
     """
     vmid = site.start_guest(shared=True, dirty=128)
     moving = site.begin("migrate", vmid, "n2", "--online", "--bwlimit", 2048, "--max-pause", 0.01)
-    assert re.search(r"too fast for a pause of 0.01 s; guest \d+ continues to run on n1", moving.fails(1))
+    assert re.search(r"too fast for a pause of 0.01 s; VM \d+ continues to run on n1", moving.fails(1))
     site.check_runs_only_on(vmid, 1)
     site.run("migrate", vmid, "n2", "--online", "--bwlimit", 2048)
     site.check_runs_only_on(vmid, 2)
@@ -117,7 +117,7 @@ def test_progress_is_shown_and_ctrl_c_aborts(site: Site) -> None:
     wait_until(lambda: (state := site.report(1).guests[vmid]).detail.endswith(" sent") and state.peer, "progress")
     row = site.run("status", vmid)
     assert (row["state"], row["peer"]) == ("moving", "n2")
-    assert f"guest {vmid} is busy: it is moving to n2" in site.attempt("migrate", vmid, "n3", "--online").fails(6)
+    assert "migrating to n2" in site.attempt("migrate", vmid, "n3", "--online").fails(6)
     moving.process.send_signal(signal.SIGINT)
     assert "aborted on request" in moving.fails(1)
     site.check_runs_only_on(vmid, 1)
@@ -185,7 +185,7 @@ def test_an_edit_during_a_migration_keeps_the_guest_on_its_node(site: Site) -> N
         moving = site.begin("migrate", vmid, "n2", "--online")
         reached()
         site.put(path := guest_path("n1", vmid), site.read(path) + "onboot: 1\n")
-    assert "its file was changed" in moving.fails(1)
+    assert "configuration has changed" in moving.fails(1)
     site.check_runs_only_on(vmid, 1)
 
 

@@ -35,37 +35,38 @@ def test_a_guest_is_started_moved_and_taken(pages: Pages, site: Site) -> None:
     page.get_by_role("link", name=f"{vmid} web").click()
     page.get_by_role("link", name="Start", exact=True).click()
     run_dialog(page, "Start")
-    page.get_by_role("link", name="Move").click()
+    page.get_by_role("link", name="Migrate").click()
     page.get_by_role("radio", name="n2").check()
-    expect(page.get_by_text(f"guest {vmid} can move from n1 to n2")).to_be_visible()
-    run_dialog(page, "Move")
+    expect(page.get_by_text(f"VM {vmid} can migrate from n1 to n2")).to_be_visible()
+    run_dialog(page, "Migrate")
     site.check_runs_only_on(vmid, 2)
     assert accessibility_faults(page) == []
     metrics = page.request.get(pages.address("/metrics", 3)).text()
     assert f'clusterd_guest_info{{guest="{vmid}",name="web",node="n2",state="running"}} 1' in metrics
     site.kill_node(2)
-    page.get_by_role("link", name="Take from n2").click()  # the page has updated itself
+    page.get_by_role("link", name="Recover from n2").click()  # the page has updated itself
     expect(page.get_by_text("problems need attention")).to_be_visible()
     assert (
         'clusterd_problems{check="guests",severity="warning"} 1'
         in page.request.get(pages.address("/metrics", 3)).text()
     )
-    page.get_by_role("checkbox", name="I have made sure that n2 is switched off").check()
-    run_dialog(page, "Take")
+    page.get_by_role("checkbox", name="n2 is powered off").check()
+    run_dialog(page, "Recover")
     assert urlsplit(page.url).path == f"/guests/{vmid}" and site.owner(vmid) != "n2"
 
 
 def test_a_guest_is_created_with_the_proposed_number_and_destroyed(pages: Pages, site: Site) -> None:
     site.put("datacenter.cfg", "next-id: lower=4000\n")
     page = pages.open("/guests", node=3)
-    page.get_by_role("link", name="Create a guest").click()
+    page.get_by_role("link", name="Create a VM").click()
     expect(page.get_by_text("the next free one, now 4000")).to_be_visible()
     page.get_by_label("Name").fill("db")
     run_dialog(page, "Create")
     page.get_by_role("link", name="4000 db").click()
-    for dialog in ("protect", "replicate", "drain", "shutdown", "destroy"):
+    commands = {"protect": "ha add"} | {word: f"guest {word}" for word in ("replicate", "drain", "shutdown", "destroy")}
+    for dialog, command in commands.items():
         page.goto(pages.address(f"/change/guest-{dialog}?ID=4000", 3))
-        expect(page.get_by_text(f"clusterctl guest {dialog}")).to_be_visible()
+        expect(page.get_by_text(f"clusterctl {command}")).to_be_visible()
     page.get_by_role("checkbox").check()
     run_dialog(page, "Destroy")
     expect(page.get_by_text("There are no guests.")).to_be_visible()
@@ -75,13 +76,13 @@ def test_maintenance_begins_and_ends_on_the_pages(pages: Pages, site: Site) -> N
     vmid = site.add_guest(2)
     assert site.cluster.ctl(3, "guest", "start", str(vmid))[0] == 0
     page = pages.open("/guests", node=3)
-    for word, is_on in (("Begin", True), ("End", False)):
-        page.get_by_role("link", name=f"{word} maintenance").click()
+    for label, is_on in (("Pause HA", True), ("Resume HA", False)):
+        page.get_by_role("link", name=label).click()
         assert accessibility_faults(page) == []
-        run_dialog(page, word)
+        run_dialog(page, label)
         assert (site.cluster.ctl(3, "fs", "stat", "ha/maintenance")[0] == 0) == is_on
     page.goto(pages.address("/nodes/n2", 3))
-    for word, is_home in (("Begin", False), ("End", True)):
+    for word, is_home in (("Enter", False), ("Leave", True)):
         page.get_by_role("link", name=f"{word} maintenance").click()
         run_dialog(page, "Apply")
         assert (site.qemus(vmid) == [2]) == is_home

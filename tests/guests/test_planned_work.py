@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-import io
-import json
 import re
 import signal
 import time
-from contextlib import redirect_stdout
 from types import SimpleNamespace
 
 import pytest
 
-from clusterd.cli.main import main
 from guests.admin.planned_restart import planned_restart
 from guests.qemu.paths import Process, read_record
 from tests.guests.site import Site, needs_qemu
-from tests.harness.cluster import Row
 from tests.harness.examples import command_lines, example
 from tests.harness.waiting import wait_until
 
@@ -26,7 +21,7 @@ PATIENCE = 2
 
 def start_protected(site: Site) -> int:
     vmid = site.start_guest(shared=True, direct=True)
-    site.run("protect", vmid, "--patience", PATIENCE)
+    site.ha("add", vmid, "--grace-period", PATIENCE).succeeds()
     return vmid
 
 
@@ -36,12 +31,6 @@ def check_counting(site: Site, vmid: int) -> None:
     while time.monotonic() < end:
         site.wait_counting(vmid)
         assert site.qemus(vmid) == [1] and not site.qemu(vmid, 1).is_paused()
-
-
-def maintenance(site: Site, *words: str) -> Row:
-    with redirect_stdout(io.StringIO()) as printed:
-        assert main(["--socket", site.cluster.lab.socket(3), "--json", "maintenance", *words]) == 0
-    return json.loads(printed.getvalue())
 
 
 def test_a_protected_guest_does_not_notice_the_restart_of_all_services(site: Site) -> None:
@@ -61,19 +50,19 @@ def test_a_protected_guest_does_not_notice_the_restart_of_all_services(site: Sit
 
 def test_maintenance_suspends_fencing_until_the_guard_has_confirmed_its_end(site: Site) -> None:
     vmid = start_protected(site)
-    on, off = (line.split()[2:] for line in command_lines(example("docs/how-to/plan-maintenance.md", "maintenance on")))
-    answer = maintenance(site, *on)
+    pause, resume = (line.split()[2:] for line in command_lines(example("docs/how-to/plan-maintenance.md", "ha pause")))
+    answer = site.ha(*pause).succeeds()
     assert answer["unconfirmed"] == [] and "Pacemaker, DLM and sbd" in answer["warnings"][0]
-    assert site.wait_problem("maintenance until")["code"] == "maintenance"
+    assert site.wait_problem("maintenance")["fix"] == "clusterctl ha resume"
     site.cluster.cut("1", "2,3")
     site.cluster.wait_ring(2, 3)
     site.cluster.wait_writable(3)
-    assert maintenance(site, *off)["unconfirmed"] == ["n1"]
+    assert site.ha(*resume).succeeds()["unconfirmed"] == ["n1"]
     check_counting(site, vmid)
     site.repair()
     wait_until(lambda: "relaxed" not in site.read(f"ha/guests/{vmid}"), "the end of the mark")
     site.check_runs_only_on(vmid, 1)
-    assert maintenance(site, "off")["changed"] is False
+    assert site.ha("resume").succeeds()["changed"] is False
     site.cluster.cut("1", "2,3")
     wait_until(lambda: site.qemus(vmid) in ([2], [3]), "a restart elsewhere")
 
@@ -89,15 +78,15 @@ def test_no_node_sleeps_below_three_votes_until_the_guests_are_unprotected(site:
     for option in ("--dry-run", "--yes"):
         status, answer, _ = site.cluster.ctl(3, "node", "sleep", "n1", option)
         assert status == 6
-    assert site.qemus(vmid) == [1] and site.run("status", vmid)["patience_s"] == PATIENCE
+    assert site.qemus(vmid) == [1] and site.run("status", vmid)["grace_period_s"] == PATIENCE
     follow(site, answer["error"]["hint"], "ha remove")
     assert site.cluster.ctl(3, "node", "sleep", "n1", "--yes")[0] == 0
     assert site.cluster.ctl(3, "status")[1]["problems"] == []
-    status, answer, _ = site.cluster.ctl(3, "guest", "protect", str(vmid))
+    status, answer, _ = site.cluster.ctl(3, "ha", "add", str(vmid))
     assert status == 6
     site.boot(1)
     follow(site, answer["error"]["hint"], "node wake")
-    site.run("protect", vmid)
+    site.ha("add", vmid).succeeds()
     site.check_runs_only_on(vmid, 1)
 
 
@@ -107,13 +96,13 @@ def test_the_fixes_for_guests_that_version_0_4_has_left_suspended_work(site: Sit
     wanted = site.add_guest(shared=True, direct=True)
     unwanted = site.add_guest(node=2)
     site.put("ha/unprotected", f"{wanted}: 7\n{unwanted}: 10\n")
-    fix = site.wait_problem(f"guest {wanted} is not protected")["fix"]
-    follow(site, fix, "guest protect")
+    fix = site.wait_problem("guest_unprotected", guest=wanted)["fix"]
+    follow(site, fix, "ha add")
     follow(site, fix, "guest start")
-    assert site.qemus(wanted) == [1] and site.run("status", wanted)["patience_s"] == 7
+    assert site.qemus(wanted) == [1] and site.run("status", wanted)["grace_period_s"] == 7
     site.kill_node(2)
     site.cluster.wait_ring(1, 3)
     site.cluster.wait_writable(3)
-    follow(site, site.wait_problem(f"guest {unwanted} is not protected")["fix"], "guest unprotect")
+    follow(site, site.wait_problem("guest_unprotected", guest=unwanted)["fix"], "ha remove")
     assert "guest_unprotected" not in [one["code"] for one in site.cluster.ctl(3, "status")[1]["problems"]]
     assert site.cluster.ctl(3, "fs", "cat", "ha/unprotected")[0] == 7

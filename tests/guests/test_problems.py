@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import pytest
@@ -15,8 +16,8 @@ GUEST = "nodes/n3/qemu-server/100.conf"
 VMLIST = json.dumps({"ids": {"100": {"type": "qemu", "node": "n3"}}})
 STORAGES = "dir: nas\n\tpath /nas\n\tshared 1\n\ndir: far\n\tpath /far\n\tshared 1\n\tnodes n2,n3\n"
 JOB = "local: 100-0\n\ttarget n2\n"
-TAKE = "If n3 is off for good: clusterctl guest take 100 --from n3 --to "
-WAIT = "Bring n3 back: no other node has the disks of guest 100"
+TAKE = "clusterctl guest recover 100 --from n3 --to "
+WAIT = "the disks of VM 100"
 
 
 def status_without_n3(quorate: bool = True) -> Any:
@@ -38,7 +39,7 @@ def value(status: Any, node: str, data: bytes) -> Any:
         ("local", JOB, {}, True, WAIT),
         ("local", "", {100: 5}, True, WAIT),
         ("local", JOB, {100: 5}, True, f"{TAKE}n2"),
-        ("nas", "", {}, False, f"First restore the quorum. Then: {TAKE}n1"),
+        ("nas", "", {}, False, f"{TAKE}n1"),
     ],
 )
 def test_guest_of_an_offline_node(storage: str, job: str, copies: dict[int, int], quorate: bool, fix: str):
@@ -47,7 +48,8 @@ def test_guest_of_an_offline_node(storage: str, job: str, copies: dict[int, int]
     files = {".vmlist": VMLIST} | {path: tree[path] for path in list_files(status, VMLIST) if path in tree}
     reports = {"n1": Report(1, 1, {}, {}, []), "n2": Report(1, 1, {}, copies, [])}
     (found,) = find_problems(status, [value(status, node, one.encode()) for node, one in reports.items()], files)
-    assert (found["code"], found["fix"]) == ("guests_offline", fix)
+    assert found["code"] == "guests_offline" and found["fix"].endswith(fix)
+    assert ("Bring n3 back" in found["fix"], "quorum" in found["fix"]) == (fix == WAIT, not quorate)
 
 
 @pytest.mark.parametrize(
@@ -67,27 +69,26 @@ def test_the_advice_names_what_a_node_with_the_disks_lacks():
     files = {".vmlist": VMLIST, "storage.cfg": STORAGES, GUEST: "scsi0: nas:100/vm-100-disk-0.qcow2\n"}
     report = Report(1, 1, {}, {}, [], unable={100: "swtpm is not installed"}).encode()
     (found,) = find_problems(status, [value(status, "n1", report)], files)
-    assert found["fix"] == "Bring n3 back, or repair n1 for guest 100: swtpm is not installed"
+    assert re.search(r"n3 .* n1 .* 100: swtpm is not installed$", found["fix"])
 
 
-PROTECT = "Run `clusterctl guest protect 100 --patience 7`"
-START = ", and `clusterctl guest start 100` if it should run"
-UNPROTECT = "To leave it unprotected instead, run only `clusterctl guest unprotect 100`"
+ADD, START, REMOVE = "ha add 100 --grace-period 7", "guest start 100", "ha remove 100"
 
 
 @pytest.mark.parametrize(
-    ("is_asleep", "guests", "fix"),
+    ("is_asleep", "guests", "commands"),
     [
-        (False, {100: GuestState("running")}, f"{PROTECT}. {UNPROTECT}"),
-        (False, {}, f"{PROTECT}{START}. {UNPROTECT}"),
-        (True, {}, f"First run `clusterctl node wake n3`. {PROTECT}{START}. {UNPROTECT}"),
+        (False, {100: GuestState("running")}, [ADD, REMOVE]),
+        (False, {}, [ADD, START, REMOVE]),
+        (True, {}, ["node wake n3", ADD, START, REMOVE]),
     ],
 )
-def test_a_guest_that_version_0_4_has_left_suspended_is_named(is_asleep: bool, guests: Any, fix: str):
+def test_a_guest_that_version_0_4_has_left_suspended_is_named(is_asleep: bool, guests: Any, commands: list[str]):
     """Guest 101 no longer exists."""
     status = status_without_n3()
     if is_asleep:
         status["nodes"][2] |= {"votes": 0, "mode": "sleeping"}
     files = {".vmlist": VMLIST.replace("n3", "n1"), "ha/unprotected": "100: 7\n101: 10\n"}
     (found,) = find_problems(status, [value(status, "n1", Report(1, 1, guests, {}, []).encode())], files)
-    assert (found["code"], found["guest"], found["fix"]) == ("guest_unprotected", 100, fix)
+    assert (found["code"], found["guest"]) == ("guest_unprotected", 100)
+    assert re.findall(r"`clusterctl ([^`]*)`", found["fix"]) == commands

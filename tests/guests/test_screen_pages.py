@@ -40,10 +40,10 @@ def test_r173_a_screen_shows_the_guest_takes_keys_and_follows_a_migration(pages:
     with (site.images(vmid, None) / f"vm-{vmid}-disk-0.raw").open("r+b") as disk:
         disk.write(bytes.fromhex("".join(ECHO)))
     pages.expect_in_console("willReadFrequently")  # caused by wait_color
-    assert site.begin("screen", vmid).succeeds()["url"] == pages.address(f"/guests/{vmid}/screen", 3)
+    assert site.begin("vnc", vmid).succeeds()["url"] == pages.address(f"/guests/{vmid}/screen", 3)
     page = pages.open(f"/guests/{vmid}", node=3)
-    page.get_by_role("link", name="Screen").click()
-    expect_state(page, f"guest {vmid} is not running")
+    page.get_by_role("link", name="Console", exact=True).click()
+    expect_state(page, f"{vmid} is not running")
     site.begin("start", vmid).succeeds()
     expect_state(page, "Connected to n1")
     wait_color(page, 1, 1, 0)
@@ -58,8 +58,8 @@ def test_r173_a_screen_shows_the_guest_takes_keys_and_follows_a_migration(pages:
     wait_color(page, 1, 1, 0)
     assert accessibility_faults(page) == []
     with site.cluster.client(3) as client:
-        history = [entry["text"] for entry in client.log()["entries"] if f"screen of guest {vmid}" in entry["text"]]
-    assert sorted(text.split()[6] for text in history) == ["opened", "opened", "requested"]
+        history = "\n".join(entry["text"] for entry in client.log()["entries"])
+    assert sorted(re.findall(rf"the console of VM {vmid} was (\w+)", history)) == ["opened", "opened", "requested"]
 
 
 def test_a_console_shows_every_count_across_a_migration_and_takes_keys(pages: Pages, site: Site) -> None:  # noqa: F811
@@ -68,7 +68,7 @@ def test_a_console_shows_every_count_across_a_migration_and_takes_keys(pages: Pa
     site.begin("start", vmid).succeeds()
     page, received = pages.open(f"/guests/{vmid}", node=3), list[bytes | str]()
     page.on("websocket", lambda socket: socket.on("framereceived", lambda data: received.append(data)))
-    page.get_by_role("link", name="Console").click()
+    page.get_by_role("link", name="Serial console").click()
     expect_state(page, "Connected to n1")
     site.begin("migrate", vmid, "n2", "--online").succeeds()
     expect_state(page, "Connected to n2")
@@ -83,5 +83,5 @@ def test_a_console_shows_every_count_across_a_migration_and_takes_keys(pages: Pa
 def test_a_guest_without_a_screen_is_refused(pages: Pages, site: Site) -> None:  # noqa: F811
     vmid = site.add_guest(3)
     site.begin("start", vmid).succeeds()
-    assert "has no screen" in site.begin("screen", vmid).fails(6)
-    expect_state(pages.open(f"/guests/{vmid}/screen", node=3), "was started without a screen")
+    assert f"clusterctl guest console {vmid}" in site.begin("vnc", vmid).fails(6)
+    expect_state(pages.open(f"/guests/{vmid}/screen", node=3), "without a display")

@@ -33,16 +33,16 @@ def first_count_of_last_start(site: Site, vmid: int) -> int:
 
 def test_a_guest_is_taken_only_from_a_node_that_is_off(site: Site) -> None:
     shared, local = site.start_guest(shared=True, direct=True), site.add_guest()
-    assert "n1 is online" in site.attempt("take", shared, "--from", "n1", "--yes").fails(6)
+    assert "n1 is online" in site.attempt("recover", shared, "--from", "n1", "--yes").fails(6)
     lose(site)
-    assert f"guest take {shared} --from n1" in site.attempt("start", shared).fails(1)
-    assert "guest take" not in site.attempt("start", local).fails(1)
-    fix = site.wait_problem("n1 is offline and has guests")["fix"]
-    assert f"no other node has the disks of guest {local}" in fix and f"guest take {shared} --from n1 --to n2" in fix
-    assert "is only on n1" in site.attempt("take", local, "--from", "n1", "--yes").fails(1)
-    assert "Is n1 switched off?" in site.attempt("take", shared, "--from", "n1").fails(2)
+    assert f"guest recover {shared} --from n1" in site.attempt("start", shared).fails(1)
+    assert "guest recover" not in site.attempt("start", local).fails(1)
+    fix = site.wait_problem("guests_offline", mentions="n1")["fix"]
+    assert f"the disks of VM {local}" in fix and f"guest recover {shared} --from n1 --to n2" in fix
+    assert "is only on n1" in site.attempt("recover", local, "--from", "n1", "--yes").fails(1)
+    assert "n1 powered off?" in site.attempt("recover", shared, "--from", "n1").fails(2)
     last = site.counts(shared)[-1]
-    site.run("take", shared, "--from", "n1", "--to", "n2", "--yes")
+    site.run("recover", shared, "--from", "n1", "--to", "n2", "--yes")
     site.run("start", shared)
     assert site.qemus(shared) == [2] and first_count_of_last_start(site, shared) - last in (1, 2)
 
@@ -51,8 +51,8 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
     """The command says so. When the node returns, it kills its copy."""
     vmid = site.start_guest(shared=True, direct=True)
     isolate(site)
-    warnings = site.run("take", vmid, "--from", "n1", "--yes")["warnings"]
-    assert "only cut off" in warnings[0] and "QEMU's lock" in warnings[1]
+    warnings = site.run("recover", vmid, "--from", "n1", "--yes")["warnings"]
+    assert "keeps running there" in warnings[0] and "file lock" in warnings[1]
     assert 'Failed to get "write" lock' in site.attempt("start", vmid).fails(1)
     site.cluster.heal()
     wait_until(lambda: site.qemus(vmid) == [], "the end of the old copy")
@@ -63,7 +63,7 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
 def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site) -> None:
     """Its service is dead too, so only the guard acts. An ordinary guest runs on."""
     vmid, ordinary = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
-    site.run("protect", vmid, "--patience", 1)
+    site.ha("add", vmid, "--grace-period", 1).succeeds()
     site.stop_service(1)
     isolate(site)
     seen = []
@@ -80,15 +80,15 @@ def test_a_protected_guest_is_killed_before_another_node_restarts_it(site: Site)
 def test_a_protected_guest_runs_through_a_short_outage(site: Site) -> None:
     """The protection moves with the guest."""
     vmid = site.start_guest(2, shared=True, direct=True)
-    site.run("protect", vmid, "--patience", 30)
+    site.ha("add", vmid, "--grace-period", 30).succeeds()
     site.run("migrate", vmid, "n1", "--online")
     isolate(site)
     for _ in range(3):
         site.wait_counting(vmid)
-    assert "n1 may still run it for" in site.attempt("take", vmid, "--from", "n1", "--yes").fails(6)
+    assert f"fs rm ha/guests/{vmid}" in site.attempt("recover", vmid, "--from", "n1", "--yes").fails(6)
     site.repair()
     site.check_runs_only_on(vmid, 1)
-    site.run("unprotect", vmid)
+    site.ha("remove", vmid).succeeds()
     isolate(site)
     site.wait_counting(vmid)
 
@@ -96,12 +96,12 @@ def test_a_protected_guest_runs_through_a_short_outage(site: Site) -> None:
 def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site: Site) -> None:
     crashing, stopped = site.start_guest(shared=True, direct=True), site.start_guest(shared=True, direct=True)
     for vmid in (crashing, stopped):
-        site.run("protect", vmid, "--patience", 1)
+        site.ha("add", vmid, "--grace-period", 1).succeeds()
     site.run("stop", stopped)
     for _ in range(4):
         wait_until(lambda: site.qemu(crashing, 1) and site.state(crashing, 1) == "running", "running")
         site.kill_qemu(crashing, 1)
-    site.wait_problem("it has ended 3 times")
+    site.wait_problem("guest_task_failed", guest=crashing, mentions="3 times")
     lose(site)
     wait_until(lambda: site.qemus(crashing), "a restart elsewhere")
     assert site.owner(stopped) == "n1" and site.qemus(stopped) == []
@@ -109,11 +109,11 @@ def test_a_protected_guest_is_restarted_after_a_crash_but_not_after_a_stop(site:
 
 def test_protection_is_refused_with_every_missing_condition(site: Site) -> None:
     vmid = site.add_guest(virtio1="shared:1/more.raw,cache=writeback")
-    refusal = site.attempt("protect", vmid).fails(6)
-    assert "virtio1 needs cache=none" in refusal and "ide0 is neither on a shared storage nor replicated" in refusal
+    refusal = site.ha("add", vmid).fails(6)
+    assert "virtio1 needs cache=none" in refusal and "ide0 is neither on shared storage nor replicated" in refusal
     vmid = site.add_guest(shared=True, direct=True)
-    assert site.run("protect", vmid, "--dry-run")["nodes"] == ["n2", "n3"]
-    assert site.run("status", vmid)["patience_s"] is None
+    assert site.ha("add", vmid, "--dry-run").succeeds()["nodes"] == ["n2", "n3"]
+    assert site.run("status", vmid)["grace_period_s"] is None
 
 
 @pytest.mark.system
@@ -134,7 +134,7 @@ def test_r176_only_changed_blocks_are_copied_also_after_a_restart(site: Site) ->
     assert site.run("replicate", vmid, "n2")["bytes"] < 128 << 10  # one block
     assert site.read_disk(copy) == (site.counts(vmid)[-1], content)
     site.run("replicate", vmid, "n2", "--remove")
-    assert site.volumes(vmid, 2) == [] and site.run("status", vmid)["copies"] == []
+    assert site.volumes(vmid, 2) == [] and site.run("status", vmid)["replicas"] == []
 
 
 def test_a_stopped_raw_disk_is_copied_again_only_if_it_has_changed(site: Site) -> None:
@@ -171,13 +171,14 @@ def test_a_copy_is_used_only_after_its_age_was_confirmed(site: Site) -> None:
     """The automatic restart only offers it. The returning node keeps its newer disk, and gets a copy."""
     vmid = site.start_guest()
     site.run("replicate", vmid, "n2", "--every", "1h")
-    site.run("protect", vmid, "--patience", 1)
+    site.ha("add", vmid, "--grace-period", 1).succeeds()
     count, _ = site.read_disk(site.images(vmid, 2) / f"vm-{vmid}-disk-0.raw.copy")
     lose(site)
-    problem = site.wait_problem("n2 has a copy of its disks from")
+    problem = site.wait_problem("guest_down_with_copy", guest=vmid)
+    assert problem["fix"].endswith(f"clusterctl guest recover {vmid} --from n1 --to n2")
     assert "0 min old" in problem["text"] and site.owner(vmid) == "n1"
-    assert "Use the copy that is" in site.attempt("take", vmid, "--from", "n1", "--yes").fails(2)
-    assert site.run("take", vmid, "--from", "n1", "--use-copy")["node"] == "n2"
+    assert "--use-replica" in site.attempt("recover", vmid, "--from", "n1", "--yes").fails(2)
+    assert site.run("recover", vmid, "--from", "n1", "--use-replica")["node"] == "n2"
     wait_until(lambda: site.state(vmid, 2) == "running", "running")
     assert first_count_of_last_start(site, vmid) == count + 1
     site.repair()
@@ -200,7 +201,7 @@ def test_an_interrupted_update_leaves_the_old_copy_or_the_new_one(
         lose(site)
     copying.wait()
     site.start_services(2)
-    site.run("take", vmid, "--from", "n1", "--yes", "--use-copy")
+    site.run("recover", vmid, "--from", "n1", "--yes", "--use-replica")
     site.run("start", vmid)
     assert (first_count_of_last_start(site, vmid) > old + 1) == is_new
     assert site.volumes(vmid, 2) == [f"vm-{vmid}-disk-0.qcow2"]
@@ -209,9 +210,10 @@ def test_an_interrupted_update_leaves_the_old_copy_or_the_new_one(
 def test_a_job_for_a_node_that_is_gone_is_reported_and_can_be_removed(site: Site) -> None:
     vmid = site.add_guest()
     site.put("replication.cfg", f"local: {vmid}-0\n\ttarget old\n")
-    assert f"replicate {vmid} old --remove" in site.wait_problem(f"guest {vmid} is not copied to old")["fix"]
+    problem = site.wait_problem("guest_copy_target_silent", guest=vmid)
+    assert f"replicate {vmid} old --remove" in problem["fix"]
     assert site.run("replicate", vmid, "old", "--remove")["changed"]
-    wait_until(lambda: not any("copied" in one.text for one in site.report(1).troubles), "no problem")
+    wait_until(lambda: not any(one.code == problem["code"] for one in site.report(1).troubles), "no problem")
     assert site.read(guest_path("n1", vmid))
 
 
@@ -222,4 +224,4 @@ def test_taking_a_guest_on_a_shared_block_device_warns_that_two_may_run(site: Si
     site.put("storage.cfg", "lvm: san\n\tvgname san\n\tshared 1\n")
     vmid = site.add_guest(ide0="san:vm-1-disk-0")
     isolate(site)
-    assert "two may run and destroy the data" in site.run("take", vmid, "--from", "n1", "--dry-run")["warnings"][1]
+    assert "block devices are not locked" in site.run("recover", vmid, "--from", "n1", "--dry-run")["warnings"][1]

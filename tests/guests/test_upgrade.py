@@ -62,7 +62,7 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
     run_old("start", vmid)
     run_old("replicate", vmid, "n2", "--every", "1d")
     devices = read_devices(site, vmid, 1)
-    assert [(row["state"], len(row["copies"])) for row in site.run("list")["guests"]] == [("running", 1)]
+    assert [(row["state"], len(row["replicas"])) for row in site.run("list")["guests"]] == [("running", 1)]
 
     update(site, 2)
     site.run("migrate", vmid, "n2", "--online")  # from old to new

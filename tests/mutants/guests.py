@@ -202,7 +202,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "minority-relaxes-a-guard",
         RELAXING,
-        '            raise NoQuorum("only a majority can relax a guard")\n',
+        '            raise NoQuorum("pausing the fencer needs a majority of the votes")\n',
         "            pass\n",
         "V1",
         "The guard relaxes for a mark that only a quorate minority has.",
@@ -311,10 +311,10 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "maintenance-waits-for-no-guard",
         "guests/admin/maintenance.py",
-        'failures = await _update_guards(session, "fences no guest")',
+        'failures = await _update_guards(session, "is paused")',
         "failures = {}",
         "V2",
-        "`maintenance on` returns while the guards still fence.",
+        "`ha pause` returns while the guards still fence.",
         harness=f"{SERVICES}::test_maintenance_on_and_off_return_when_the_guard_has_followed",
     ),
     Mutant(
@@ -323,7 +323,7 @@ MUTANTS: list[Mutant] = [
         "        if pending:\n",
         "        if False:\n",
         "V2",
-        "`maintenance on` succeeds although a guest has no mark.",
+        "`ha pause` succeeds although a guest has no mark.",
         harness=f"{SERVICES}::test_maintenance_fails_if_a_guest_would_still_be_fenced",
     ),
     Mutant(
@@ -332,7 +332,7 @@ MUTANTS: list[Mutant] = [
         'failures = await _update_guards(session, "is armed")',
         "failures = {}",
         "V2",
-        "`maintenance off` returns while the guards are still relaxed.",
+        "`ha resume` returns while the guards are still relaxed.",
         harness=f"{SERVICES}::test_maintenance_on_and_off_return_when_the_guard_has_followed",
     ),
     Mutant(

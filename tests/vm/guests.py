@@ -52,9 +52,9 @@ def move_and_copy_thin_volumes(one: Machine, two: Machine) -> None:
 
 def protect_only_with_watchdogs(one: Machine, two: Machine) -> None:
     one.run("clusterctl guest create 100 --demo --disk san:4M && clusterctl guest start 100")
-    assert "systemd does not use its watchdog" in one.run("! clusterctl guest protect 100")
+    assert "systemd does not use its watchdog" in one.run("! clusterctl ha add 100")
     run_on_both(one, two, ARM)
-    assert "watchdogs are running on n1, n2" in one.run("clusterctl guest protect 100")
+    assert "watchdogs are running on n1, n2" in one.run("clusterctl ha add 100")
     wait_counting(one)
 
 
@@ -88,7 +88,7 @@ def reboot_if_a_guest_cannot_be_killed(one: Machine, two: Machine) -> None:
     one.power_on()
     one.run(f"systemctl is-system-running --wait; {ARM}")
     wait_for(two, "clusterctl guest migrate 100 n1 --online --max-pause 10")
-    assert json.loads(two.run("clusterctl guest status 100 --json"))["patience_s"] == DEFAULT_PATIENCE
+    assert json.loads(two.run("clusterctl guest status 100 --json"))["grace_period_s"] == DEFAULT_PATIENCE
     wait_counting(one)
 
 

@@ -22,7 +22,7 @@ from tests.clusterd.fake import FakeBackend
         ("on n3: clusterctl node restart", "clusterctl --lab x lab stop n3 && clusterctl --lab x lab start n3"),
         ("on n3: clusterctl restart", "clusterctl --lab x lab stop n3 && clusterctl --lab x lab start n3"),
         ("on n3: clusterctl doctor", "clusterctl --lab x --node n3 doctor"),
-        ("run `clusterctl guest take 1 --from n2`", "run `clusterctl --lab x --node 1 guest take 1 --from n2`"),
+        ("run `clusterctl guest recover 1 --from n2`", "run `clusterctl --lab x --node 1 guest recover 1 --from n2`"),
         ("clusterctl leave", "clusterctl leave (on a real host; not in a lab)"),
         ("clusterctl --lab x lab resume 1", "clusterctl --lab x lab resume 1"),
         ("clusterctl cannot read it", "clusterctl cannot read it"),

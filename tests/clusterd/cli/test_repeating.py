@@ -75,8 +75,10 @@ ACTIONS = {
     "storage allow": "reports that the place is allowed already, but changes a file in /etc",
     "storage withdraw": "reports that the place is withdrawn already, but changes a file in /etc",
     "storage rename": "reports that the storage has that name already: see tests/guests/service/test_renaming.py",
-    "maintenance on": "begins the window anew",
-    "maintenance off": "ends a window, if there is one, and needs the service for guests",
+    "ha add": "changes nothing the second time, but needs a guest: see tests/guests/test_life.py",
+    "ha remove": "reports that the guest was not an HA guest, but needs a guest: see tests/guests/test_life.py",
+    "ha pause": "begins the pause anew",
+    "ha resume": "ends a pause, if there is one, and needs the service for guests",
     "node sleep": "reports that the node sleeps already, but powers a host off the first time",
     "shutdown": "joins a shutdown that is in progress",
     "manual": "writes files that the caller has named",
@@ -86,7 +88,7 @@ QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
     *("user list", "api-token list", "compat status", "certificate show", "storage list"),
-    *("help", "version", "config show", "config get"),
+    *("help", "version", "config show", "config get", "ha status"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/arbiter/test_setup.py."""

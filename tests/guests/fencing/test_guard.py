@@ -64,7 +64,7 @@ def test_a_kill_is_logged_once(rack: Rack) -> None:
     for change, seconds in ((lambda: rack.cut(rack.n1), 1), (rack.heal, 1), (lambda: rack.cut(rack.n1), 3)):
         change()
         rack.wait(seconds)
-    assert [line.split(": ")[1] for line in rack.logged] == ["killed"]
+    assert [line.split(": ")[1] for line in rack.logged] == ["fenced (killed)"]
 
 
 def test_each_guest_has_its_own_patience_and_others_are_left_alone(rack: Rack) -> None:
@@ -168,7 +168,7 @@ def test_systemd_gets_no_sign_of_life_while_a_killed_guest_has_not_ended(
     assert rounds == ["realtime lock ready alive", "", "", "alive"]
 
 
-@pytest.mark.parametrize(("state", "lines"), [("S", ["killed"]), ("T", [])], ids=["continues", "stops"])
+@pytest.mark.parametrize(("state", "lines"), [("S", ["fenced (killed)"]), ("T", [])], ids=["continues", "stops"])
 def test_a_qemu_that_signals_itself_neither_escapes_nor_fills_the_log(rack: Rack, state: str, lines: list[str]) -> None:
     rack.start_protected(patience=2)
     qemu = rack.n1.qemus["100"]

@@ -26,13 +26,13 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     [
         (True, "10s", [GOOD], ""),
         (True, "10s", [("inactive", 1), ("active", "unreadable"), GOOD], ""),
-        (False, "10s", [GOOD], "control groups"),
+        (False, "10s", [GOOD], "cgroup v2"),
         (True, "10s", [], "no watchdog device"),
         (True, "0", [GOOD], "systemd does not use"),
         (True, "infinity", [GOOD], "systemd does not use"),
         (True, "", [GOOD], "systemd does not use"),  # systemctl has failed
         (True, "10s", [("inactive", MAX_WATCHDOG)], "not running"),
-        (True, "10s", [("active", MAX_WATCHDOG + 1)], "waits longer"),
+        (True, "10s", [("active", MAX_WATCHDOG + 1)], f"{MAX_WATCHDOG} s"),
     ],
 )
 def test_a_host_needs_a_short_watchdog_that_systemd_uses(

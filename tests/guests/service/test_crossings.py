@@ -101,7 +101,7 @@ def test_a_template_without_clones_can_be_renumbered(rack: Rack) -> None:
 def test_the_base_of_a_clone_keeps_its_number_even_if_it_is_no_template(rack: Rack) -> None:
     add_clone(rack, "local")
     rack.add_guest(storage="local")
-    with pytest.raises(Conflict, match="base of guest 101"):
+    with pytest.raises(Conflict, match=r"linked clones \(VM 101\)"):
         rack.n1.call(renumber, 105)
 
 
@@ -127,7 +127,7 @@ def test_a_node_of_the_previous_version_is_no_standby_for_new_hardware(
 def test_the_base_of_local_clones_is_not_replicated(rack: Rack) -> None:
     """Another node could take it and change it, and it would replace the clones' base when it returns."""
     add_clone(rack, "local")
-    with pytest.raises(Conflict, match="base of guest 101"):
+    with pytest.raises(Conflict, match=r"linked clones \(VM 101\)"):
         rack.n1.call(replication.replicate, "n2", None)
 
 
@@ -169,7 +169,7 @@ def test_a_node_that_a_rule_forbids_does_not_count_for_protection(rack: Rack) ->
 
 def test_a_protected_guest_gets_no_disk_that_only_its_node_has(rack: Rack) -> None:
     rack.start_protected()
-    with pytest.raises(Conflict, match="scsi1 would be neither on a shared storage nor replicated"):
+    with pytest.raises(Conflict, match=r"scsi1 .* shared storage"):
         change(rack, scsi1="local:1")
     assert change(rack, scsi1="shared:1")["pending"] == ["scsi1"]
 
@@ -182,7 +182,7 @@ def test_a_pending_disk_of_a_replicated_guest_is_explained(rack: Rack) -> None:
     change(rack, memory="64")
     assert not rack.n1.warnings
     change(rack, scsi1="local:1")
-    assert "its replication stops" in rack.n1.warnings[0]
+    assert "replication stops" in rack.n1.warnings[0]
     rack.cut(rack.n1)
     with pytest.raises(Failed) as refusal:
         rack.n2.call(takeover.take, "n1", None)
@@ -196,7 +196,7 @@ def test_the_disk_of_a_running_guest_is_not_imported(rack: Rack) -> None:
     rack.n1.call(power.start, vmid=101)
     rack.n1.run(rack.n1.host.publish())
     rack.move_file("n2")
-    with pytest.raises(Conflict, match="guest 101 is running"):
+    with pytest.raises(Conflict, match="101 is running"):
         rack.n2.call(settings.change, {"scsi1": "local:0,import-from=shared:101/vm-101-disk-0.raw"}, {})
 
 

@@ -72,7 +72,7 @@ def test_a_protected_guest_does_not_move_to_a_node_without_a_watchdog(rack: Rack
     rack.add_guest()
     rack.set_mark(10, node=0)
     rack.n2.watchdog = "it has none"
-    with pytest.raises(Failed, match="cannot run protected"):
+    with pytest.raises(Failed, match=r"n2 .*HA guests: it has none"):
         move(rack)
 
 
@@ -171,8 +171,9 @@ def test_a_shared_storage_that_is_declared_local_is_detected(rack: Rack) -> None
     start_guest(rack)
     rack.n2.path(LOCAL).parent.mkdir(parents=True)
     rack.n2.path(LOCAL).hardlink_to(rack.n1.path(LOCAL))
-    with pytest.raises(ConfigRefused, match="very same"):
+    with pytest.raises(ConfigRefused) as refusal:
         move(rack)
+    assert "`shared 1`" in refusal.value.hint
 
 
 @pytest.mark.parametrize(
@@ -195,7 +196,7 @@ def test_a_migration_that_would_lose_or_take_other_data_is_refused(rack: Rack, l
     [
         (lambda rack: None, False, "is running"),
         (lambda rack: setattr(rack.n1.qemus["100"], "status", "postmigrate"), True, "is paused"),
-        (lambda rack: rack.add_guest(), True, "changed since its start"),
+        (lambda rack: rack.add_guest(), True, "changed since"),
         (lambda rack: rack.n1.daemon.flags.append("Forced"), True, "more than half"),
     ],
 )
@@ -212,5 +213,5 @@ def test_a_guest_with_a_qemu_is_refused_before_the_target_starts_one(
 def test_both_sides_must_agree_on_which_disks_are_local(rack: Rack) -> None:
     rack.add_guest()
     rack.n2.daemon.hooks["catch up"] = lambda: rack.put("storage.cfg", f"dir: shared\n\tpath {rack.shared}\n")
-    with pytest.raises(Conflict, match="has changed meanwhile"):
+    with pytest.raises(Conflict, match=r"storage\.cfg has changed"):
         move(rack)

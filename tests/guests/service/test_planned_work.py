@@ -52,7 +52,7 @@ def open_window(rack: Rack, seconds: int) -> None:
 
 
 def command(rack: Rack, workflow: Any, *arguments: int) -> Any:
-    """Run `maintenance on` or `off` on n3."""
+    """Run `ha pause` or `ha resume` on n3."""
     session = Session(rack.n3.daemon, evacuation._Steps())
     session._exchange = rack.n3.host.exchange
     return rack.n3.run(workflow(session, *arguments))
@@ -135,7 +135,7 @@ def test_a_takeover_waits_for_the_mark_and_names_a_way_out(rack: Rack) -> None:
     plan_restart(rack)
     assert condition_when_cut_off(rack, USUAL + 1) == "running"
     rack.n2.run(takeover.restart_here(rack.n2.host, 100))
-    with pytest.raises(Conflict, match="may still run it") as refusal:
+    with pytest.raises(Conflict, match="n1 may still be running") as refusal:
         rack.n2.call(takeover.take, "n1", None)
     assert rack.owner() == "n1" and f"fs rm {protection_path(100)}" in refusal.value.hint
     del rack.cluster.tree[protection_path(100)]
@@ -161,7 +161,7 @@ def test_a_takeover_sees_a_mark_that_its_node_has_not_received_yet(rack: Rack) -
     plan_restart(rack)
     assert condition_when_cut_off(rack, USUAL + 1) == "running"
     rack.n2.daemon.own_tree = unmarked
-    with pytest.raises(Conflict, match="may still run it"):
+    with pytest.raises(Conflict, match="n1 may still be running"):
         rack.n2.call(takeover.take, "n1", None)
 
 
@@ -209,7 +209,7 @@ def test_the_daemon_is_not_restarted_while_a_guest_lacks_its_mark(rack: Rack, mo
     keep_busy(rack)
     monkeypatch.setattr(planned_restart, "AsyncClient", lambda *_, **__: nullcontext(rack.n1.daemon))
     monkeypatch.setattr(planned_restart, "open_exchange", lambda _: nullcontext(rack.n1.host.exchange))
-    with pytest.raises(Conflict, match="busy with guest 100; nothing was restarted"):
+    with pytest.raises(Conflict, match="busy with VM 100"):
         rack.n1.run(planned_restart._relax_guard(""))
 
 
@@ -225,7 +225,7 @@ def test_maintenance_on_and_off_return_when_the_guard_has_followed(rack: Rack) -
 def test_maintenance_fails_if_a_guest_would_still_be_fenced(rack: Rack) -> None:
     rack.start_protected()
     keep_busy(rack)
-    with pytest.raises(Failed, match="n1: it is busy with guest 100"):
+    with pytest.raises(Failed, match=r"n1: .*busy with VM 100"):
         command(rack, maintenance.turn_on, 600)
 
 
@@ -293,7 +293,7 @@ def check_while_n3_sleeps(rack: Rack, node: Node, may_fail: list[int]) -> None:
 
 def test_no_restart_takes_the_majority_from_another_nodes_guest_while_a_node_sleeps(rack: Rack) -> None:
     rack.start_protected()
-    with pytest.raises(Conflict, match="guest 100") as refusal:
+    with pytest.raises(Conflict, match="VM 100") as refusal:
         check_while_n3_sleeps(rack, rack.n2, may_fail=[])
     assert "node wake n3" in refusal.value.hint
 

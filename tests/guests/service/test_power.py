@@ -41,7 +41,7 @@ def test_no_second_qemu_starts_beside_one_that_the_service_does_not_know(rack: R
     rack.add_guest()
     rack.n1.call(power.start)
     rack.n1.restart_service()
-    with pytest.raises(Failed, match="has not ended"):
+    with pytest.raises(Failed, match="earlier QEMU"):
         rack.n1.call(power.start)
 
 

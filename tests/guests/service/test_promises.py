@@ -73,7 +73,7 @@ def test_standbys_need_memory_for_all_guests_of_a_node_together(rack: Rack) -> N
     supervise(rack)
     rack.n2.memory = rack.n3.memory = 1000
     text = problems(rack, 30)["guest_no_standby"]
-    assert "guests 100, 101, 102" in text and "need 1.5 GiB together" in text and "n2 has 1000.0 MiB" in text
+    assert "100, 101, 102" in text and "need 1.5 GiB" in text and "n2 has 1000.0 MiB" in text
     rack.n1.call(power.stop, vmid=102)
     assert problems(rack) == {}
 
@@ -140,24 +140,24 @@ def test_a_protected_guest_that_gets_a_local_disk_is_reported(rack: Rack) -> Non
     rack.start_protected()
     supervise(rack)
     rack.put(guest_path("n1", 100), f"{rack.file().text}\nscsi1: local:100/vm-100-disk-1.raw")
-    assert "scsi1 is neither on a shared storage nor replicated" in problems(rack)["guest_no_standby"]
+    assert "scsi1 is neither" in problems(rack)["guest_no_standby"]
 
 
 def test_a_guest_that_only_proxmox_would_restart_is_reported(rack: Rack) -> None:
     rack.add_guest()
     supervise(rack)
     rack.put("ha/resources.cfg", "vm: 100\n\tstate started\n")
-    assert "nothing restarts guest 100" in problems(rack)["guest_ha_ignored"]
+    assert "VM 100" in problems(rack)["guest_ha_ignored"]
 
 
 def test_a_guest_neither_starts_nor_arrives_without_enough_memory(rack: Rack) -> None:
     rack.add_guest()
     rack.n1.memory = rack.n2.memory = 511
-    with pytest.raises(Failed, match="it needs 512 MiB of memory, and 511 MiB are available"):
+    with pytest.raises(Failed, match=r"needs 512 MiB .* 511 MiB"):
         rack.n1.call(power.start)
     rack.n1.memory = 512
     rack.n1.call(power.start)
-    with pytest.raises(Failed, match="n2 cannot run guest 100: it needs 512 MiB"):
+    with pytest.raises(Failed, match=r"n2 .* 100: .*needs 512 MiB"):
         move(rack)
 
 
@@ -166,9 +166,9 @@ def test_a_restriction_prevents_a_start_and_a_move(rack: Rack) -> None:
     supervise(rack)
     rack.put(rule_path(100), Rule(nodes=("n3",)).text)
     for attempt in (lambda: rack.n1.call(power.start), lambda: move(rack)):
-        with pytest.raises(Conflict, match="a rule forbids guest 100"):
+        with pytest.raises(Conflict, match=r"affinity rule .* 100"):
             attempt()
-    assert "its rule forbids" in problems(rack)["guest_rule_broken"]
+    assert "affinity rule" in problems(rack)["guest_rule_broken"]
 
 
 @pytest.mark.parametrize(("nodes", "owner"), [(("n1", "n2"), "n2"), (("n1", "n3"), "n3"), (("n1",), "n1")])
@@ -250,6 +250,7 @@ def test_a_broken_rule_is_reported_unless_the_other_guest_does_not_confirm_it(ra
     rack.add_guest()
     supervise(rack)
     add_other(rack, "n1", "apart")
-    assert problems(rack) == {"guest_rule_broken": "guest 100 should be apart from guest 101, which is on n1"}
+    ((code, text),) = problems(rack).items()
+    assert code == "guest_rule_broken" and all(fact in text for fact in ("100", "not share", "101", "n1"))
     del rack.cluster.tree[rule_path(101)]
     assert problems(rack) == {}

@@ -52,7 +52,7 @@ def test_no_node_promises_to_kill_a_stopped_guest(rack: Rack, patience: int) -> 
 @pytest.mark.parametrize("patience", [0, MAX_PATIENCE + 1])
 def test_a_patience_that_no_mark_can_hold_is_refused(rack: Rack, patience: int) -> None:
     rack.add_guest()
-    with pytest.raises(Conflict, match="patience"):
+    with pytest.raises(Conflict, match="grace period"):
         protect_guest(rack, patience)
 
 
@@ -124,7 +124,7 @@ def test_a_running_guest_is_not_marked_if_the_majority_is_lost_after_the_checks(
         return status
 
     rack.n1.daemon.read_status = read_and_lose_majority
-    with pytest.raises(Conflict, match="a protected guest cannot start"):
+    with pytest.raises(Conflict, match="HA guest cannot start"):
         protect_guest(rack)
     assert (rack.mark(), rack.n1.patience()) == (None, 0)
 
@@ -198,8 +198,8 @@ def test_a_guest_is_protected_while_a_node_sleeps_if_the_arbiter_has_the_third_v
     ("line", "obstacle"),
     [
         (f"scsi0: {SHARED},cache=writeback", "scsi0 needs cache=none"),
-        (f"scsi1: {LOCAL}", "scsi1 is neither on a shared storage nor replicated"),
-        ("scsi1: shared:100/missing.raw", "n1 cannot run it"),
+        (f"scsi1: {LOCAL}", "scsi1 is neither"),
+        ("scsi1: shared:100/missing.raw", "n1 cannot run .*missing.raw"),
     ],
 )
 def test_a_guest_whose_disks_could_not_be_used_elsewhere_is_not_protected(rack: Rack, line: str, obstacle: str) -> None:
@@ -237,7 +237,7 @@ def test_no_guest_is_protected_if_a_minority_can_be_quorate(rack: Rack) -> None:
         protect_guest(rack)
 
 
-@pytest.mark.parametrize(("lacking", "obstacle"), [("n1", "n1 cannot run protected"), ("n2 n3", "no other node")])
+@pytest.mark.parametrize(("lacking", "obstacle"), [("n1", "n1 cannot run HA guests"), ("n2 n3", "no other node")])
 def test_protection_needs_a_watchdog_on_the_owner_and_on_another_node(rack: Rack, lacking: str, obstacle: str) -> None:
     rack.add_guest()
     for name in lacking.split():
@@ -250,7 +250,7 @@ def test_the_user_is_warned_of_nodes_without_a_watchdog_and_of_virtual_ones(rack
     rack.add_guest()
     rack.n2.watchdog, rack.n3.is_virtual = "it has none", True
     assert protect_guest(rack)["nodes"] == ["n3"]
-    assert [text[:13] for text in rack.n1.warnings] == ["n2 cannot run", "n3 is a virtu"]
+    assert [text[:13] for text in rack.n1.warnings] == ["n2 cannot run", "n3 is itself "]
 
 
 # starting
@@ -317,6 +317,6 @@ def test_a_lab_starts_no_protected_guest_before_its_guard_is_ready(rack: Rack, m
     monkeypatch.setattr("subprocess.Popen", lambda *_, **__: child)
     monkeypatch.setattr(guarding, "_START_TIMEOUT", 0.01)
     rack.n1.host.paths, rack.n1.daemon.path = HostPaths(rack.n1.paths.lab), "socket"
-    with pytest.raises(Failed, match="guard"):
+    with pytest.raises(Failed, match="fencer"):
         rack.n1.run(guarding.start_guard(rack.n1.host))
     child.kill.assert_called_once()

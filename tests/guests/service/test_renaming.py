@@ -76,10 +76,10 @@ def test_an_interrupted_renumbering_keeps_the_guest_off_and_names_the_way_out(ra
     ("prepare", "reason"),
     [
         (lambda rack: rack.n1.call(power.start), "is running"),
-        (lambda rack: rack.add_job("n2"), "is copied to n2"),
-        (lambda rack: rack.add_guest(vmid=105), "guest 105 exists already"),
-        (lambda rack: rack.add_guest(f"scsi1: {LOCAL}", vmid=101), "guest 101 also uses"),
-        (lambda rack: rack.n1.write(NEW, "left"), "left from an earlier guest 105"),
+        (lambda rack: rack.add_job("n2"), "replicated to n2"),
+        (lambda rack: rack.add_guest(vmid=105), "105 already exists"),
+        (lambda rack: rack.add_guest(f"scsi1: {LOCAL}", vmid=101), "101 also uses"),
+        (lambda rack: rack.n1.write(NEW, "left"), "earlier VM 105"),
     ],
 )
 def test_a_renumbering_that_would_do_harm_changes_nothing(rack: Rack, prepare: Any, reason: str) -> None:
@@ -154,5 +154,5 @@ def test_a_guest_is_not_moved_to_whatever_storage_has_the_old_name_now(rack: Rac
     host = rack.n1.host
     guest, storages = rack.n1.run(host.require_own(100)), rack.n1.run(host.read_storages())
     assert SHARED not in guest.text and rack.n1.condition() == "running"
-    with pytest.raises(Conflict, match="storage for scsi0 has changed"):
+    with pytest.raises(Conflict, match="storage of scsi0"):
         rack.n1.run(departure.read_local_disks(host, guest, storages))

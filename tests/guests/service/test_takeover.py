@@ -84,7 +84,7 @@ def test_a_confirmation_is_void_after_a_change(rack: Rack, changed: str) -> None
     lose_replicated_guest(rack)
     confirm = check(rack.n2)["confirm"]
     rack.add_guest(storage="local") if changed == "file" else rack.n2.keep_copy(generation="second")
-    with pytest.raises(Conflict, match="changed meanwhile"):
+    with pytest.raises(Conflict, match="has changed"):
         rack.n2.call(take, "n1", confirm)
     assert rack.owner() == "n1"
 
@@ -167,7 +167,7 @@ def test_the_copy_becomes_the_disk_of_a_guest_that_is_taken(rack: Rack) -> None:
 )
 def test_a_copy_that_does_not_match_the_guest_is_not_used(rack: Rack, lines: list[str], record: dict) -> None:
     lose_replicated_guest(rack, *lines, **record)
-    with pytest.raises(Failed, match="has no copy"):
+    with pytest.raises(Failed, match="no replica"):
         rack.n2.call(take, "n1", (rack.file().revision, "first"))
     assert (rack.owner(), rack.n2.disks()) == ("n1", {"0.raw.copy": "copied"})
 
@@ -184,7 +184,7 @@ def test_a_copy_that_no_job_updates_is_not_used(rack: Rack) -> None:
     rack.add_job("n2", vmid=101)
     rack.n2.keep_copy()
     rack.cut(rack.n1)
-    with pytest.raises(Failed, match="has no copy"):
+    with pytest.raises(Failed, match="no replica"):
         check(rack.n2)
 
 
@@ -226,7 +226,7 @@ def test_a_disk_from_an_earlier_stay_is_neither_used_nor_overwritten(rack: Rack)
 @pytest.mark.parametrize("seconds", [1, FENCED - 0.5])
 def test_a_protected_guest_is_not_taken_while_its_owner_may_still_run_it(rack: Rack, seconds: float) -> None:
     lose_protected_guest(rack, seconds=seconds)
-    with pytest.raises(Conflict, match="may still run it"):
+    with pytest.raises(Conflict, match="n1 may still be running"):
         check(rack.n2)
     rack.n2.run(restart_here(rack.n2.host, 100))
     assert (rack.owner(), rack.launches) == ("n1", [])

@@ -142,7 +142,7 @@ def test_a_migration_to_a_node_that_does_not_allow_the_storage_names_the_command
     monkeypatch.setattr(allowed, "is_dangerous", lambda _: False)  # the rack is in /tmp
     rack.add_guest()
     allow_only(rack.n2)
-    with pytest.raises(ConfigRefused, match="n2 cannot run guest 100") as caught:
+    with pytest.raises(ConfigRefused, match="n2 cannot run VM 100") as caught:
         move(rack)
     assert caught.value.hint.endswith(f"clusterctl storage allow {rack.shared}")
     allow_only(rack.n2, rack.shared)
@@ -174,6 +174,6 @@ def test_a_node_reports_the_storage_that_a_protected_guest_needs(rack: Rack) -> 
 
     assert reported() == []
     rack.set_mark(10, node=0)
-    assert reported() == [("storage_not_allowed", "n2 cannot run guest 100")]
+    assert reported() == [("storage_not_allowed", "n2 cannot run VM 100")]
     allow_only(rack.n2, rack.shared)
     assert reported() == []

@@ -157,7 +157,7 @@ def test_a_guest_is_created_from_an_image(site: Site, tmp_path: Path) -> None:
     follow(node, "echo 'kvm: 0' >> /etc/pve/qemu-server/100.conf")  # this machine may have none
     follow(node, start)
     wait_until(lambda: follow(node, "cat /run/clusterd-guests/100.console"), "the first count", timeout=60)
-    assert "[guest 100 is off]" in node.run("sh", "-c", console, stdin="q").stderr
+    assert "[VM 100 is off]" in node.run("sh", "-c", console, stdin="q").stderr
 
 
 def test_a_change_in_local_mode_stays_if_no_other_node_continued(site: Site) -> None:

@@ -105,7 +105,10 @@ class Installed:
         self.wait_complete()
         first.run(CTL, "guest", "create", "106", "--demo", "--disk", "shared:1")
         first.run(CTL, "guest", "start", "106")
-        first.run(CTL, "guest", "protect", "106", "--patience", "2")
+        if read_version(first) == MARK:  # the previous version has no command `ha`
+            first.run(CTL, "guest", "protect", "106", "--patience", "2")
+        else:
+            first.run(CTL, "ha", "add", "106", "--grace-period", "2")
         qemu, guard = read_property(first, "clusterd-guest@106"), read_property(first, GUARD)
         watcher = first.start_command(f"{PROGRAM}/bin/python", "-c", _WATCH_PROCESS, qemu)
         yield

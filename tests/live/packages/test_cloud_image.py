@@ -90,7 +90,7 @@ def follow(host: NamespaceHost, code: str) -> list[str]:
     for line in command_lines(code):
         for old, new in REPLACED.items():
             line = line.replace(old, new)
-        answers = {"guest's password": PASSWORD, "(yes/no)": "yes"}
+        answers = {"Password for": PASSWORD, "(yes/no)": "yes"}
         status, screen = host.run_interactively(f"cd /root && {line}", answers, BOOT)
         print(f"{host.name}# {line}\n{screen}")
         assert status == 0 and "!!" not in screen
@@ -140,7 +140,7 @@ def test_from_a_cloud_image_to_a_restored_guest(package: Path, tmp_path: Path) -
         ssh(one, "sudo systemd-run writer /var/tmp/blocks && head -c 8M /dev/urandom > kept")
         ssh(one, f"printf '\\7\\0\\0\\0kept' | sudo dd status=none of={VARIABLE}")
 
-        link, address = follow(one, example("docs/how-to/clone-a-cloud-image.md", "guest screen"))
+        link, address = follow(one, example("docs/how-to/clone-a-cloud-image.md", "guest vnc"))
         with chromium(["nsenter", "--target", str(one.pid), "--net"]) as browser:
             page = browser.new_context(ignore_https_errors=True).new_page()
             page.goto(link.split()[0])
