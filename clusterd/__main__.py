@@ -69,7 +69,7 @@ def _version() -> str:
 @click.option(
     "--local", is_flag=True, help="for repairs: serve only this node's files, writable, without using the network"
 )
-@click.option("--empty-tree", is_flag=True, help="with --local: create an empty tree if the node has none")
+@click.option("--empty-tree", is_flag=True, help="with --local: create an empty /etc/pve if the node has none")
 @click.option("--check", is_flag=True, help="check the configuration and the key files, then exit")
 @version_option(_version())
 def command(**given: Any) -> int:
@@ -80,7 +80,7 @@ def command(**given: Any) -> int:
     """
     options = DaemonOptions(**given)
     if options.empty_tree and not options.local:
-        raise click.UsageError("--empty-tree requires --local; a new cluster creates its tree automatically")
+        raise click.UsageError("--empty-tree requires --local; a new cluster creates its file system automatically")
     if options.local and options.check:
         raise click.UsageError("--check and --local cannot be combined")
     log = configure_logging(options.log_level or "info")

@@ -33,9 +33,10 @@ TOO_MUCH = (
     "node's votes by one"
 )
 DEVICE_FIRST = (
-    "nodes' votes can change only while the quorum device has none; `clusterctl join`, `node remove` and `node set` "
-    "take its votes away first, if the nodes are quorate without them; if they are not, start the missing nodes, "
-    "or if those are lost for good, run `clusterctl recover` (with the algorithm lms, stop the arbiter first)"
+    "the nodes' votes can change only while the quorum device has no votes. `clusterctl join`, `node remove` and "
+    "`node set` take the device's votes away first, if the nodes are quorate without those votes. Otherwise, start "
+    "the missing nodes; if they are permanently lost, run `clusterctl recover` (with the algorithm lms, "
+    "stop the arbiter first)"
 )
 DEVICE: NodeId = -1
 """The quorum device in a list of voters."""

@@ -16,7 +16,7 @@ _NAMED = 8  # names listed before "and N more"
 
 NOT_IN_A_RING = "this node is not in a ring yet"
 LEFT = "this node has left the cluster"
-GIVING_WAY = "this node gives way to the others, because its disk has failed"
+GIVING_WAY = "this node has stepped down, because its disk has failed"
 SHUTTING_DOWN = "the cluster is shutting down"
 EXTERNAL_VOTE = "the vote of corosync-qdevice is needed, which counts only for programs written for corosync"
 
@@ -57,7 +57,7 @@ def votes_reason(electorate: Electorate, device_due: bool, name_of: Callable[[No
         two = " (two_node)" if electorate.options.two_node and electorate.quorum == 1 else ""
         sentence = f"{present} of {expected} votes, {electorate.quorum} needed{two}"
     if electorate.rule is Rule.MASTER:
-        return f"{sentence}, but the quorum device has chosen this part of the cluster"
+        return f"{sentence}, but the quorum device has chosen this partition"
     if device_due and not electorate.quorate:
         return f"{sentence}; the quorum device has not voted in this ring yet"
     return sentence

@@ -103,7 +103,7 @@ _REJECTED = {
     ),
     Rejection.IDENTITY: PathReason(
         PathCode.WRONG_IDENTITY,
-        "{} or this node has an identity other than the listed one: run `clusterctl doctor` on both",
+        "{} or this node has an identity key that does not match corosync.conf: run `clusterctl doctor` on both",
     ),
 }
 _FORMS_RING = ("join", "merge", "commit")  # kinds of frames, see Send

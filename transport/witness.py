@@ -75,12 +75,12 @@ EXPLANATIONS = {
     Reason.NO_RECORD: (
         "does not know this cluster yet, and votes for half of the nodes only after it has seen more than half together"
     ),
-    Reason.TOO_FEW: "votes only for at least half of the data",
-    Reason.WAITING: "waits until its earlier vote no longer counts elsewhere",
-    Reason.NOT_CHOSEN: "has chosen another part of the cluster",
+    Reason.TOO_FEW: "votes only for a partition that has at least half of the data",
+    Reason.WAITING: "is waiting until its earlier vote for another partition has expired",
+    Reason.NOT_CHOSEN: "has chosen another partition",
     Reason.DISK_FAILED: "cannot write to its disk",
-    Reason.RESTARTED: "has restarted, and waits until its earlier vote no longer counts",
-    Reason.NOT_CONFIGURED: "waits until all nodes report the same configuration",
+    Reason.RESTARTED: "has restarted, and is waiting until its earlier vote has expired",
+    Reason.NOT_CONFIGURED: "is waiting until all nodes report the same configuration",
 }
 """Predicates whose subject is the arbiter. Those for NO_HOLDER must name the nodes that are needed."""
 

@@ -224,7 +224,7 @@ class History:
         try:
             return await asyncio.wrap_future(self._worker.submit(partial(self._call, read_at_revision)))
         except _ERRORS as error:
-            raise Refused(f"cannot read the history of the tree: {error}") from None
+            raise Refused(f"cannot read the history of /etc/pve: {error}") from None
 
     # --- the worker thread ---------------------------------------------------------------------------------------
 

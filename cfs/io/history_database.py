@@ -384,7 +384,7 @@ class HistoryDatabase:
         if self._in_gap(revision + 1, revision) and found.keys() != {name}:
             raise Refused(f"{path or '/'}: this node has no complete record of revision {revision}")
         if self._lacks_versions(name, revision, found.keys(), live):  # which ones may be private
-            raise Refused(f"{path or '/'}: this node has not recorded everything of revision {revision}")
+            raise Refused(f"{path or '/'}: this node has only a partial record of revision {revision}")
         if not found:
             raise NoSuchEntry(f"{path}: did not exist at revision {revision}")
         taken, size = list[Entry](), 0

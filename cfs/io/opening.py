@@ -18,7 +18,7 @@ from cfs.log.disk_requests import ReplaceStore, StoreHealth, StoreImage
 from cfs.log.records import START, highest_level
 
 _UNKNOWN_AGE = "this store may be an older copy"
-_NOTHING_LEFT = "no file is readable: the tree will be empty"
+_NOTHING_LEFT = "no file is readable: /etc/pve will be empty"
 
 
 def open_store(root: Path) -> tuple[Generation | None, Marker | None, StoreImage]:

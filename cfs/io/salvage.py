@@ -121,7 +121,7 @@ def _piece_together(database: DatabaseRemains, log: LogRemains) -> StoreImage:
         base = _guess_state(database, log)
         loss = "the database is lost: any file may be missing or outdated, and writes that were refused may appear"
         if not base.state.entries:
-            loss = "no file is readable: the tree will be empty"
+            loss = "no file is readable: /etc/pve will be empty"
     _add_parents(base.state, [*base.state.entries, *database.lost])
     return replace(_continue(base, log), loss=loss, partial=True)
 

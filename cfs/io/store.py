@@ -558,6 +558,6 @@ def _check_repair(request: ReplaceStore, old: Generation | None) -> str:
 def _error_text(problem: Exception) -> str:
     """Return the error message for a failed disk request. If the exception indicates a bug, also log its traceback."""
     if not isinstance(problem, OSError | sqlite3.Error | ClusterError):
-        log_exception("store: internal error, treated as a failure of the disk", problem)
+        log_exception("store: internal error, treated as a disk failure", problem)
     text = problem.strerror if isinstance(problem, OSError) and problem.strerror else str(problem)
     return f"store disk: {text or type(problem).__name__}"

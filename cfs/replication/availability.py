@@ -54,7 +54,7 @@ class Availability:
         if not self.session.primary.can_commit(self.store.log.voter_sets(self.store.committed)):
             return (
                 DiskFailed,
-                f"too few disks are writable: only those of {name_nodes(self.session.primary.ready)}",
+                f"too few disks are writable: only the disks of {name_nodes(self.session.primary.ready)}",
             )
         return None
 

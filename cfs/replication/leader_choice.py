@@ -296,10 +296,14 @@ def _describe_primary(
     others = set(lead.nodes) - good.keys()
     if began_in_local_mode(lead) and any(node not in reports or reports[node].health is Health.LOST for node in others):
         text = (
-            f"the tree of node {leader} was created in local mode, and {name_nodes(others)} may have the cluster's tree"
+            f"the file system of node {leader} was created in local mode, "
+            f"and {name_nodes(others)} may have the cluster's file system"
         )
         return LeaderChoice(
-            reason=f"{text}: it is adopted only when all nodes are present and none has a different tree",
+            reason=(
+                f"{text}: the file system of node {leader} is adopted only when all nodes are present and none has a "
+                "different one"
+            ),
             good=frozenset(good),
         )
     newest = max(report.end.epoch for report in good.values())

@@ -94,10 +94,10 @@ class LocalStore:
             self.state = TreeState(image.state, window=settings.outcomes)
             self.log = _load_log(image)
         except ValueError as error:
-            logger.error(f"store: the tree on disk is damaged: {error}")
+            logger.error(f"store: the database on disk is damaged: {error}")
             self.state, self.log = TreeState(window=settings.outcomes), ReplicatedLog()
             self.health, self.trouble, self.needs_full_transfer = Health.LOST, str(error), True
-            self.loss, self.partial = "no file is readable: the tree will be empty", True
+            self.loss, self.partial = "no file is readable: /etc/pve will be empty", True
         self.committed = max(min(image.commit_index, self.log.end.index), self.log.base.index)
         self.durability = DurabilityTracker(self.log.end.index, self.committed, settings.durable)
         self._unresolved = self.log.end.index if self.log.end.index > self.committed else 0
@@ -190,7 +190,7 @@ class LocalStore:
         self.needs_full_transfer = self.corrupt = self.log.end == base
         self.trouble = "according to the other nodes, it lacks writes that it once had on disk"
         if self.needs_full_transfer:
-            self.trouble = "its tree differs from the other nodes' at the same log index"
+            self.trouble = "its files differ from the other nodes' files at the same log index"
         self.trouble = trouble or self.trouble
         self.health = Health.LOST
         self._logger.error(f"store: unusable: {self.trouble}; resyncing")
@@ -395,7 +395,7 @@ class LocalStore:
         if error is not None:
             return False
         if self._quarantine:
-            self._logger.warning(f"store: quarantined this node's tree: it has writes {_QUARANTINE_HINT}")
+            self._logger.warning(f"store: quarantined this node's copy of /etc/pve: it has writes {_QUARANTINE_HINT}")
         self._garbage += [*self.state.owned_objects(), *self.log.slice(self.log.base.index, self.log.end.index)]
         self.state, self.log, self.committed = state, log, committed
         self._sample_index, self.sampled_digest = 0, None

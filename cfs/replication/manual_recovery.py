@@ -402,4 +402,4 @@ class ManualRecovery:
             return
         if change.members == (self._me,) and has_good_copy(store) and not trouble:
             store.append_recovery(*recovery_records(store.log, change.ring_id, self._me, store.log.era))
-            self._logger.info("store: this host has left its cluster and now has the only copy of its tree")
+            self._logger.info("store: this host has left its cluster and now has the only copy of its files")

@@ -241,7 +241,7 @@ class RingSession:
         elif nodes:
             where = f"at log index {self._comparison.index}"
             self._logger.error(
-                f"store: the tree on {name_nodes(nodes)} differs from the other nodes' tree {where}; resyncing it"
+                f"store: /etc/pve on {name_nodes(nodes)} differs from the other nodes' copy {where}; resyncing it"
             )
 
     def _scrub_memory(self) -> None:
@@ -289,7 +289,8 @@ class RingSession:
         if store.health is Health.GOOD and self.me not in choice.good:
             local_mode = began_in_local_mode(primary.reports[self.me])
             store.mark_lost(
-                choice.base, "it was created in local mode, and the cluster has another tree" if local_mode else ""
+                choice.base,
+                "it was created in local mode, and the cluster has a different file system" if local_mode else "",
             )
         if store.health is Health.GOOD and not choice.first_start and store.log.end == choice.base:
             self.catchup.caught_up = True

@@ -18,8 +18,8 @@ from transport.witness import EXPLANATIONS, Reason, Stores, StoreStanding, Witne
 
 _FIRST_PROBE = 1 << 63  # linearizable reads use the barrier numbers below
 _TOO_OLD = (
-    "half of the data needs the arbiter's vote, which counts only after all configured nodes have been online at the "
-    "same time with this version of clusterd"
+    "a partition with half of the data needs the arbiter's vote, which counts only after all configured nodes have "
+    "been online at the same time with this version of clusterd"
 )
 _NO_MEMORY = "the arbiter is a corosync-qnetd and keeps no record: after a power cut both nodes must return"
 
@@ -271,11 +271,15 @@ def _missing_writes(holders: tuple[NodeId, ...], primary: Primary) -> str:
     good = primary.choice.good if primary.choice is not None else frozenset()
     lost = set(holders) - absent - good
     if absent:
-        text = f"the newest writes are on {name_nodes(absent)}, which {'is' if len(absent) == 1 else 'are'} not here"
-        return f"{text}. Start it, or if it is gone for good: clusterctl recover"
+        text = (
+            f"the newest writes are on {name_nodes(absent)}, "
+            f"which {'is' if len(absent) == 1 else 'are'} not in this partition"
+        )
+        return f"{text}. Start that node; if it is permanently lost, run: clusterctl recover"
     if lost:
         text = f"the newest writes were on {name_nodes(lost)}, whose store is damaged or missing"
         return f"{text}. To continue with what is readable: clusterctl recover"
     return (
-        "the newest writes are on nodes that are not here. Start them, or if they are gone for good: clusterctl recover"
+        "the newest writes are on nodes that are not in this partition. Start them; if they are permanently lost, "
+        "run: clusterctl recover"
     )

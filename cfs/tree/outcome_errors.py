@@ -87,7 +87,7 @@ def outcome_error(operation: Operation, result: Result) -> Refused | OutcomeUnkn
             return NameInvalid(f"{operation.to and operation.to + ' or '}{path or 'the root'}: invalid name")
         case Code.NO_SPACE:
             return NoSpace(
-                f"{path}: the tree is full (limit: {result.detail}); `clusterctl status` shows what fills it"
+                f"{path}: /etc/pve is full (limit: {result.detail}); `clusterctl status` shows the largest directory"
             )
         case Code.STAGING_GONE:
             return StagingGone(f"{path or operation.staging.hex()}: the upload is incomplete; upload the file again")

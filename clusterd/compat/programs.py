@@ -219,6 +219,6 @@ class CompatServices:
         try:
             method(*arguments)
         except Exception as error:
-            self.log.error("programs of corosync and pmxcfs: internal error", exc_info=error)
+            self.log.error("programs written for corosync or pmxcfs: internal error", exc_info=error)
             for connection in self.connections:
                 connection.disconnect("internal error")

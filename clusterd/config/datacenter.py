@@ -61,7 +61,7 @@ def set_properties(text: str, option: str, wanted: Mapping[str, str]) -> str:
 def _check_migration(properties: Mapping[str, str]) -> list[str]:
     errors = []
     if properties.get("type", "secure") not in ("secure", "insecure"):
-        errors.append("the type of migrations must be secure or insecure")
+        errors.append("the migration type must be secure or insecure")
     try:
         ipaddress.ip_network(properties.get("network", "0.0.0.0/0"))
     except ValueError:
@@ -74,7 +74,7 @@ def _check_numbers(properties: Mapping[str, str]) -> list[str]:
     if not all(
         given[name].isascii() and given[name].isdigit() and len(given[name]) < 12 for name in ("lower", "upper")
     ):
-        return ["the limits of guest numbers must be numbers"]
+        return ["the limits for guest IDs must be numbers"]
     if not LEAST_ID <= int(given["lower"]) < int(given["upper"]) <= MAX_ID + 1:
         return [f"the lower limit must be at least {LEAST_ID} and less than the upper one"]
     return []

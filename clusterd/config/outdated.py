@@ -53,13 +53,13 @@ def _find_reason(
     if version < active.config_version:
         return f"it has version {version}, but {active.config_version} is active"
     if version == active.config_version and not has_same_voters:
-        return f"it has the active version, {version}, but other nodes, votes or quorum options"
+        return f"it has the active version, {version}, but different nodes, votes or quorum options"
 
     # A host gets a new key when it joins, leaves or is restored. The versions from before that say nothing.
     name = active.name_of(active.me)
     is_listed = active.me in nodes or any(node.name == name for node in nodes.values())
     if is_listed and not _lists_key(nodes, active):
-        return f"it is from before {name} got its present key"
+        return f"it was written before {name} got its current key"
     return None
 
 

@@ -86,7 +86,7 @@ def compare_configs(old: ClusterConfig, new: ClusterConfig) -> ConfigDifference:
 
 def _describe_low_version(old: ClusterConfig, new: ClusterConfig) -> str:
     """Explain why the version is refused. An outdated text with a higher version would undo the changes since."""
-    advice = "make your change in the active text, with `clusterctl config edit`"
+    advice = "make your change in the active configuration, with `clusterctl config edit`"
     if new.config_version == old.config_version and has_same_voters(old, new):
         advice = f"raise it to {old.config_version + 1} or more"
     return f"config_version is {new.config_version}, but {old.config_version} is active: {advice}"

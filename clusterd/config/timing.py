@@ -83,7 +83,7 @@ class Shortfall:
     def __str__(self) -> str:
         measured, timeout = f"{self.measured * 1000:.0f} ms", f"{self.timeout * 1000:.0f} ms"
         figures = f"{self.what} takes {measured}, and the {self.kind} timeout is {timeout}"
-        return f"the network is slower than its timeouts: {figures}"
+        return f"the network is too slow for the timeouts: {figures}"
 
     @property
     def remedy(self) -> str:

@@ -588,7 +588,7 @@ class Daemon:
         name = self.node.active_config.config.name_of
         why = f", by request of {name(event.by)}" + (f" ({event.reason})" if event.reason else "")
         if event.node != self.node.me:
-            self._log.info(f"{name(event.node)} stops{why}")
+            self._log.info(f"{name(event.node)} is stopping{why}")
             return
         self.handlers.local.log_as_daemon(f"clusterd stops on {name(event.node)}{why}", warn=True)
         self._log.warning(f"stopping{why}")
@@ -709,7 +709,7 @@ class Daemon:
     def config_written(self, version: int) -> None:
         """Record in the cluster log that a local program changed corosync.conf in the tree."""
         self.handlers.local.log_as_daemon(
-            f"configuration version {version} is active: corosync.conf was changed in the tree"
+            f"configuration version {version} is active: corosync.conf was changed in /etc/pve"
         )
 
     def _on_hangup(self) -> None:

@@ -156,7 +156,7 @@ class EventLog:
         Changes to individual files are not reported here. `clusterctl fs watch` shows them.
         """
         if isinstance(event, TreeReplaced) and self._revision:
-            self.report("store", f"the tree was replaced: {event.reason}", {})
+            self.report("store", f"this node's copy of /etc/pve was replaced: {event.reason}", {})
 
     def on_store_status(self) -> None:
         """Send each new store state to subscribers, and log the important ones.

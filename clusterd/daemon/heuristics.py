@@ -70,7 +70,7 @@ class HeuristicsRun:
         """
         for name, process in list(self._stuck.items()):
             if process.poll() is None:
-                return f"{name} was killed in an earlier run, but has not ended"
+                return f"{name} was killed in an earlier run, but has not exited"
             del self._stuck[name]
         end = time.monotonic() + self._timeout
         running: dict[str, subprocess.Popen[bytes]] = {}

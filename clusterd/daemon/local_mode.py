@@ -108,7 +108,7 @@ def check_store(image: StoreImage, local: LocalMode, config: ClusterConfig, dire
     """Raise Refused if this store cannot be used in local mode."""
     none = image.fresh or (image.health is StoreHealth.OK and image.end == START)
     if none and not local.empty_tree:
-        raise Refused(f"local mode: no tree in {directory}; to start with an empty one, add --empty-tree")
+        raise Refused(f"local mode: no store in {directory}; to start with an empty /etc/pve, add --empty-tree")
     if none:
         return
     if image.health is not StoreHealth.OK:
@@ -118,9 +118,9 @@ def check_store(image: StoreImage, local: LocalMode, config: ClusterConfig, dire
             "To start without any files, move this directory away (keep it) and add --empty-tree"
         )
     if local.empty_tree:
-        raise Refused(f"local mode: {directory} already contains a tree; to serve it, omit --empty-tree")
+        raise Refused(f"local mode: {directory} already contains a store; to serve it, omit --empty-tree")
     holders = {node for epoch in image.lineage.epochs for node in epoch.holders} | image.lineage.voter_set.votes.keys()
     if local.guessed and config.me not in holders:
         raise Refused(
-            f"local mode: node {config.me} never had this tree; use --node with one of these: {format_nodes(holders)}"
+            f"local mode: node {config.me} never had this store; use --node with one of these: {format_nodes(holders)}"
         )

@@ -25,7 +25,7 @@ class VoteChanger:
         The job continues if the caller is cancelled, so that the change does not stop between two steps.
         """
         if self._job is not None and not self._job.done():
-            raise QueueFull("another change of votes is in progress: try again when it has ended")
+            raise QueueFull("another change of votes is in progress: try again when it has finished")
         self._job = asyncio.create_task(run_job(self._socket, "set-votes", str(node), str(votes), timeout=_TIMEOUT))
         try:
             await asyncio.shield(self._job)

@@ -17,8 +17,9 @@ from transport.witness import Reason
 
 _HEAD = ("Node", "Address", "Since", "Together with", "Vote")
 _WITHOUT_DISK = (
-    "No half of a cluster gets the vote until the disk works again. Free some space, or check the kernel's log.\n"
-    "If the file system was mounted again, run: systemctl restart clusterd-qnetd"
+    "Until the disk works again, the arbiter cannot vote for a partition with only half of a cluster's nodes.\n"
+    "Free some disk space, or check the kernel log.\n"
+    "If the file system was remounted, run: systemctl restart clusterd-qnetd"
 )
 
 

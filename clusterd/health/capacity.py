@@ -63,8 +63,8 @@ def capacity_problem(shortage: Shortage, largest: str) -> Problem:
     else:
         use = f"{shortage.used:,} of {shortage.limit:,} entries"
     name = printable(largest[:_MAX_NAME])
-    use += f"; {name} has the most" if name else ""
+    use += f"; the largest directory is {name}" if name else ""
     fix = f"Delete files that are no longer needed; to list them: clusterctl fs ls -R {shlex.quote(name or '/')}"
     if shortage.is_full:
-        return error("capacity", None, f"the cluster's files are full, so writes fail: {use}", fix, code="tree_full")
-    return warning("capacity", None, f"the cluster's files use {use}", fix, code="tree_almost_full")
+        return error("capacity", None, f"/etc/pve is full, so writes fail: {use}", fix, code="tree_full")
+    return warning("capacity", None, f"/etc/pve is almost full: {use}", fix, code="tree_almost_full")

@@ -49,7 +49,7 @@ def nodes_without_arbiter(status: Status) -> list[Node]:
 def missing_vote(status: Status, device: QuorumDevice) -> str:
     """Return why the arbiter does not vote for this part of the cluster, or "" if it does."""
     if device["state"] != "connected":
-        return device["reason"] or "it does not answer"
+        return device["reason"] or "it is not responding"
     witness = device["witness"]
     if device["casting"] or witness is None:
         return ""
@@ -66,7 +66,8 @@ def _missing_writes(status: Status, witness: WitnessInfo) -> str:
     away = _names(status, [node for node in witness["holders"] if node not in here])
     if away:
         return (
-            f"the newest writes are on {join_names(away, ' or ')}, which {'is' if len(away) == 1 else 'are'} not here"
+            f"the newest writes are on {join_names(away, ' or ')}, "
+            f"which {'is' if len(away) == 1 else 'are'} not in this partition"
         )
     lost = join_names(_names(status, witness["holders"]), " or ") if witness["holders"] else "another node"
     return f"the newest writes were on {lost}, whose store is damaged or missing"
@@ -95,8 +96,8 @@ def describe_votes(status: Status, device: QuorumDevice) -> str:
     if device["votes"]:
         return str(device["votes"])
     if sum(node["votes"] for node in status["nodes"]) % 2:
-        return "0: it stands by, because the nodes need none"
-    return "0: it gets its vote a few seconds after a change of nodes"
+        return "0: the arbiter is on standby, because the nodes have an odd number of votes"
+    return "0: the arbiter gets its vote a few seconds after the nodes have changed"
 
 
 def _names(status: Status, nodes: Sequence[int]) -> list[str]:
@@ -114,17 +115,17 @@ def witness_problem(status: Status, repair_hint: str | None = None) -> Problem |
     if device is None or witness is None or status["store"]["writable"]:
         return None
     if witness["reason"] == "no_record":
-        fix = "start the other nodes; if they are lost for good, clusterctl recover"
+        fix = "start the other nodes; if they are permanently lost, run: clusterctl recover"
         text = f"the arbiter {EXPLANATIONS[Reason.NO_RECORD]}"
         return error(CHECK, None, text, fix, code="arbiter_record_missing")
     if witness["reason"] != "no_holder":
         return None
     text = missing_vote(status, device)
-    fix = "start that node; if it is lost for good, clusterctl recover"
+    fix = "start that node; if it is permanently lost, run: clusterctl recover"
     if set(witness["holders"]) <= set(status["quorum"]["members"]):
-        fix = repair_hint or "if they are lost, clusterctl recover"
+        fix = repair_hint or "if those writes are lost, run: clusterctl recover"
     elif failed := _holders_with_failed_disks(status, witness):
-        fix = f"repair that disk; if it is lost for good, stop {join_names(failed)}, then clusterctl recover"
+        fix = f"repair that disk; if it is permanently lost, stop {join_names(failed)}, then run: clusterctl recover"
     return error(CHECK, None, text, fix, code="newest_writes_missing")
 
 
@@ -141,7 +142,10 @@ def connection_problem(
     text = f"{name_of(me)} has {cause}"
     if device["state"] == "refused":
         return {**warning(CHECK, me, text, setup_command(device), code="arbiter_refuses"), "cause": cause}
-    fix = f"start clusterd-qnetd (or corosync-qnetd) there, or repair the network to its TCP port {device['port']}"
+    fix = (
+        "start clusterd-qnetd (or corosync-qnetd) on the arbiter, "
+        f"or repair the network to its TCP port {device['port']}"
+    )
     return {**warning(CHECK, me, text, fix, code="arbiter_unreachable"), "cause": cause}
 
 
@@ -157,7 +161,7 @@ def disk_problem(device: QuorumDevice | None) -> Problem | None:
     """Return the problem if the arbiter cannot write to its disk."""
     if device is None or not cannot_write(device):
         return None
-    text = "the arbiter cannot write to its disk, so half of the nodes cannot get its vote"
+    text = "the arbiter cannot write to its disk, so it cannot vote for a partition with only half of the nodes"
     return warning(CHECK, None, text, f"on {device['host']}: clusterd-qnetd status", code="arbiter_cannot_write")
 
 
@@ -170,7 +174,7 @@ def describe_disk(device: QuorumDevice) -> str:
     if witness is None:
         return ""
     if witness.get("has_record") is None:
-        return "unknown until clusterd is updated there and on this node"
+        return "unknown until clusterd is updated on the arbiter and on this node"
     state = {True: "works", False: "cannot be written", None: "not probed yet"}[witness["can_write"]]
     return f"{state}; has {'a' if witness['has_record'] else 'no'} record of this cluster"
 
@@ -180,7 +184,7 @@ def heuristics_problem(me: int, name_of: Callable[[int], str], refusal: str | No
     if refusal:
         text = f"the heuristics of {name_of(me)} count as failed: {refusal}"
         return warning(CHECK, me, text, f"on {name_of(me)}: clusterctl arbiter allow", code="heuristics_not_allowed")
-    text = f"{name_of(me)} failed the last heuristics, so the arbiter prefers other nodes after a split"
+    text = f"{name_of(me)} failed its last heuristics run, so the arbiter prefers other nodes if the cluster splits"
     return warning(
         CHECK, me, text, f"on {name_of(me)}: journalctl -u clusterd --grep heuristics", code="heuristics_failed"
     )

@@ -14,13 +14,13 @@ _CAUSES = {
     "no_writes": "the cluster cannot write",
     "disk": "{names} cannot write to disk",
     "stale_copy": "the files on {names} are not up to date",
-    "voters": "the files do not follow the configured nodes and votes yet",
-    "level": "the files do not use the arbiter yet",
+    "voters": "the cluster file system has not adopted the configured nodes and votes yet",
+    "level": "the cluster file system does not use the arbiter yet",
     "arbiter_unreached": "the arbiter does not vote for {names}",
-    "arbiter_disk": "the arbiter cannot write",
+    "arbiter_disk": "the arbiter cannot write to its disk",
     "no_record": "the arbiter has no record of this cluster",
-    "no_proof": "the arbiter has no proof that the others have the newest writes",
-    "foreign_arbiter": "the arbiter is a corosync-qnetd, whose vote would not suffice",
+    "no_proof": "the arbiter has no proof that the other nodes have the newest writes",
+    "foreign_arbiter": "the arbiter is a corosync-qnetd, whose vote would not be enough",
     "arbiter_unknown": "the arbiter has not reported whether its disk works",
 }
 """Obstacle -> clause. The obstacle `votes` needs no explanation."""
@@ -29,7 +29,7 @@ _FIXES = {
     "level": "Start all nodes, then: clusterctl update status",
     "no_record": "Start all nodes, and let each of them reach the arbiter",
     "no_proof": "Start all nodes",
-    "foreign_arbiter": "Replace it with clusterd-qnetd: clusterctl arbiter setup --help",
+    "foreign_arbiter": "Replace corosync-qnetd with clusterd-qnetd: clusterctl arbiter setup --help",
     "arbiter_unknown": "Update clusterd on the arbiter and on all nodes",
 }
 """The obstacles that no other problem reports, and that do not pass by themselves."""
@@ -106,7 +106,7 @@ def tolerance_problem(status: Status) -> Problem | None:
     fix = _FIXES.get(status["tolerance"]["obstacle"])
     if fix is None:
         return None
-    text = f"fewer nodes may fail than the votes allow: {describe_obstacle(status)}"
+    text = f"the cluster tolerates fewer node failures than its votes would allow: {describe_obstacle(status)}"
     return warning("quorum", None, text, fix, code="fewer_may_fail")
 
 

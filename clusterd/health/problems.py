@@ -199,7 +199,7 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
         left = round(trial["until"] - status["time"])
         ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
         missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
-        step = "To roll it back at once: clusterctl config undo" if quorum["quorate"] and left > 0 else None
+        step = "To roll it back now: clusterctl config undo" if quorum["quorate"] and left > 0 else None
         if trial.get("stays"):
             ends, step = "stays active, but blocks other changes", "Repair that disk"
         text = f"configuration version {cluster['config_version']} {ends}{missing}"
@@ -223,7 +223,10 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
             continue
         text, fix = _explain_absence(node["name"], paths.get(node["id"]), status["node"]["name"])
         if node["votes"] and not status["quorum"]["votes"]["total"]:  # only sleepers have woken
-            fix = f"Start {node['name']}. If it is lost for good, wake all others, then: clusterctl recover --dry-run"
+            fix = (
+                f"Start {node['name']}. If it is permanently lost, wake all other nodes, then: "
+                "clusterctl recover --dry-run"
+            )
         hold = f" ({node['reason']})" if node.get("reason") else ""
         found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found
@@ -240,7 +243,7 @@ def slow_network_problem(status: Status, shortfall: Shortfall | None) -> Problem
         fix = f"On every node, run `clusterctl config rewrite`, then make the same change in {CONFIG_FILE}: {steps}"
         return make("quorum", None, str(shortfall), fix, code="network_too_slow")
     if any(node.get("too_slow") for node in status["nodes"]):
-        text = "the network is slower than its timeouts, so the cluster is raising them"
+        text = "the network is too slow for the current timeouts, so the cluster is raising them"
         return make("quorum", None, text, None, code="network_too_slow")
     return None
 
@@ -265,15 +268,18 @@ def gives_way(status: Status) -> bool:
 def _give_way_problem(node: Node) -> Problem:
     name = node["name"]
     if node["gives_way"] == "disk_recovering":
-        text = f"{name} stays outside the cluster until its disk has worked for a while, at most for a minute"
+        text = f"{name} has stepped down, and rejoins when its disk has worked for a while (at most a minute)"
         return warning("quorum", node["id"], text, None, code="node_gives_way")
-    text = f"{name} stays outside the cluster, because it cannot write to its disk"
+    text = f"{name} has stepped down and stays out of the cluster, because it cannot write to its disk"
     return error("quorum", node["id"], text, disk_hint(name), code="node_gives_way")
 
 
 def disk_hint(name: str) -> str:
     """Return the fix for a node whose disk is full, failing or hanging."""
-    return f"on {name}: Free some space if the disk is full, otherwise repair it; clusterd then continues by itself"
+    return (
+        f"on {name}: Free some space if the disk is full, otherwise repair the disk; "
+        "clusterd then resumes automatically"
+    )
 
 
 def slow_disk_problem(node: int, name: str, disk: DiskState, slow: float) -> Problem | None:
@@ -282,13 +288,14 @@ def slow_disk_problem(node: int, name: str, disk: DiskState, slow: float) -> Pro
     slow: the seconds from which a write is slow.
     """
     fix = (
-        f"on {name}: Reduce the load on the disk with clusterd's state, such as a backup's, or mount another one there"
+        f"on {name}: Reduce the load (from a backup, for example) on the disk that holds clusterd's state directory, "
+        "or mount another disk there"
     )
     if disk.has_error:
         return None
     if disk.silence:
-        text = f"the disk of {name} has not answered for {disk.silence:.0f} s"
-        return error("quorum", node, text, f"{fix}. If it is idle, check the kernel log", code="disk_slow")
+        text = f"the disk of {name} has not responded for {disk.silence:.0f} s"
+        return error("quorum", node, text, f"{fix}. If the disk is idle, check the kernel log", code="disk_slow")
     if min(disk.latencies) >= slow:
         text = f"the disk of {name} is slow: a write takes {disk.latencies[1]:.1f} s, which also delays a failover"
         return warning("quorum", node, text, fix, code="disk_slow")
@@ -308,12 +315,12 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
         return f"{name} answers, but clusterd is not running there", f"on {name}: clusterctl start"
     fixes: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: doctor,
-        PathCode.LOSSY: "Repair the network: `clusterctl link list` shows the losses",
+        PathCode.LOSSY: "Repair the network: `clusterctl link list` shows the packet loss",
         PathCode.WRONG_KEY: "Copy authkey from a member to the node without quorum, and restart clusterd there",
         PathCode.WRONG_IDENTITY: f"on {name}: clusterctl doctor; on {me}: clusterctl doctor",
     }
     return f"{name} is offline: {describe_path(path, me)}", fixes.get(
-        path.code, f"Switch it on, or if it is running, {doctor}"
+        path.code, f"Power on {name}. If it is already running, {doctor}"
     )
 
 
@@ -327,7 +334,7 @@ def describe_path(path: PathRow, me: str) -> str:
     texts: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: f"{path.name} does not receive {me}'s packets on link {path.link}",
         PathCode.WRONG_KEY: f"{path.name} and {me} use different cluster keys",
-        PathCode.WRONG_IDENTITY: f"{path.name} or {me} has an identity other than the listed one",
+        PathCode.WRONG_IDENTITY: f"{path.name} or {me} has an identity key that does not match corosync.conf",
     }
     return texts.get(path.code, path.reason or "")
 
@@ -338,13 +345,13 @@ def _store_problems(status: Status) -> list[Problem]:
         return []  # published by the node itself
     if store["alarm"]:
         return [
-            error("quorum", None, "two histories of the files conflict", "clusterctl recover", code="store_conflict")
+            error("quorum", None, "two histories of /etc/pve conflict", "clusterctl recover", code="store_conflict")
         ]
     if status["quorum"]["quorate"] and not store["writable"]:
         text = f"files are read-only on {status['node']['name']}: {store['reason']}"
         return [error("quorum", me, text, None, code="store_read_only")]
     if store["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):
-        text = "removed nodes still count as holders of the files"
+        text = "removed nodes still count toward the data majority of /etc/pve"
         return [warning("quorum", None, text, "clusterctl recover", code="store_removed_holders")]
     return []
 
@@ -436,7 +443,10 @@ def fencing_problem(reports: Mapping[int, NodeReport], token: float, name_of: Na
     if not programs or token >= FENCING_TOKEN:
         return None
     nodes = join_names([name_of(node) for node, report in sorted(reports.items()) if report.fencing])
-    text = f"{join_names(programs)} on {nodes} may fence healthy nodes: a silent node is excluded after {token:g} s"
+    text = (
+        f"{join_names(programs)} on {nodes} may fence healthy nodes: "
+        f"an unresponsive node is excluded after only {token:g} s"
+    )
     fix = f"clusterctl config set totem.token {FENCING_TOKEN * 1000:.0f}"
     return warning("in force", None, text, fix, code="token_too_short")
 
@@ -494,7 +504,7 @@ def level_problems(levels: Mapping[int, int], active: int, name_of: NameOf) -> l
         error(
             "versions",
             node,
-            f"clusterd on {name_of(node)} is too old to read the files",
+            f"clusterd on {name_of(node)} is too old to read the cluster file system",
             f"on {name_of(node)}: Install the version that the other nodes run",
             code="version_too_old",
         )
@@ -537,7 +547,7 @@ def unrepaired_problem(node: int, name: str, damage: str) -> Problem:
 
 
 def identity_problem(node: int, name: str) -> Problem:
-    text = f"two machines run as {name}: one is a clone of the other"
+    text = f"two machines are running as node {name}: one is a clone of the other"
     return error("duplicates", node, text, "on the clone: clusterctl stop", code="node_cloned")
 
 
@@ -549,7 +559,7 @@ def host_name_problem(node: int, names: Mapping[int, str], host: str) -> Problem
     taken = {name.partition(".")[0].lower() for name in names.values()} - {names[node].partition(".")[0].lower()}
     if (short := host.partition(".")[0]).lower() not in taken:
         return None
-    text = f"the host of {names[node]} is named {short}, like another node"
+    text = f"the host of {names[node]} is named {short}, which is the name of another node"
     fix = f"on {names[node]}: hostnamectl set-hostname {names[node]}"
     return error("host name", node, text, fix, code="host_name_taken")
 
@@ -569,7 +579,7 @@ def refused_join_problem(node: int, newcomer: str, address: str) -> Problem:
 
     address: the address of the node that refused the attempt.
     """
-    text = f"another program tried to add {newcomer}, which only clusterctl can do"
+    text = f"another program tried to add the node {newcomer}, but only clusterctl can add nodes"
     return warning("programs", node, text, f"on {newcomer}: clusterctl join {address}", code="foreign_join")
 
 
@@ -602,7 +612,7 @@ def unwritable_config_problem(node: int, name: str, path: str, reason: str) -> P
 
 
 def firewall_problem(node: int, name: str, reason: str) -> Problem:
-    text = f"the firewall of {name} may block the cluster: {reason}"
+    text = f"the firewall of {name} may block cluster traffic: {reason}"
     return warning("firewall", node, text[:_MAX_TEXT], f"on {name}: clusterctl doctor", code="firewall_not_adapted")
 
 
@@ -622,7 +632,7 @@ def backup_problem(node: int, name: str, last: LastRun | None, now: float) -> Pr
     if last is not None and last.failed:
         return error("backup", node, f"the last backup on {name} failed", fix, code="backup_failed", since=last.time)
     if last is not None and last.time > now + MAX_AGE:
-        text = f"the last backup on {name} is dated in the future, so its clock was or is wrong"
+        text = f"the last backup on {name} is dated in the future, so that node's clock was or is wrong"
         return warning("backup", node, text, f"On {name}: systemctl start clusterd-backup", code="backup_overdue")
     if last is not None and now > last.time + MAX_AGE:
         text, fix = f"{name} has made no backup for over two days", f"On {name}: systemctl start clusterd-backup"

@@ -17,12 +17,12 @@ def regain_quorum(status: Status) -> str:
         return "this node was removed from the cluster, so run the command on a member"
     gives_way = next((node.get("gives_way") for node in status["nodes"] if node["local"]), None)
     if gives_way == "disk_recovering":
-        return "this node returns within a minute, so try again"
+        return "this node rejoins the cluster within a minute, so try again"
     if gives_way:
         return "free some space on this node, or repair the disk; `clusterctl status` shows more"
     if status["quorum"]["quorate"] and status["store"]["writable"]:
-        return "the node has its quorum again, so try again"
+        return "the node has quorum again, so try again"
     if status["quorum"]["quorate"] or not away or any(node.get("too_slow") for node in status["nodes"]):
         return "run `clusterctl status` to see why"
     they = "it is" if len(away) == 1 else "they are"
-    return f"bring back {join_names(away)}, or if {they} lost for good, run `clusterctl recover`"
+    return f"bring back {join_names(away)}, or if {they} permanently lost, run `clusterctl recover`"

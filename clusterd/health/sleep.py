@@ -19,15 +19,15 @@ def describe_sleepers(status: Status) -> str:
     names = [node["name"] for node in status["nodes"] if is_asleep(node)]
     if not names:
         return ""
-    text, copies = f"{join_names(names)} {'sleeps' if len(names) == 1 else 'sleep'}", status["store"]["copies"]
+    text, copies = f"{join_names(names)} {'is' if len(names) == 1 else 'are'} asleep", status["store"]["copies"]
     left = "one copy of the files remains" if copies == 1 else f"{number_word(copies)} copies of the files remain"
     return f"{text}; {left}." if copies else f"{text}."
 
 
 def unfinished_problem(node: int, name: str, obstacle: str, is_falling_asleep: bool) -> Problem:
     """Return the problem of a node that is still marked as sleeping, although it is running."""
-    text, fix = f"{name} is awake, but its vote cannot return: {obstacle}", "Start all nodes that have a vote"
+    text, fix = f"{name} is awake, but cannot get its vote back: {obstacle}", "Start all nodes that have a vote"
     if is_falling_asleep:
-        text = f"{name} cannot fall asleep: {obstacle}"
+        text = f"{name} cannot go to sleep: {obstacle}"
         fix = f"Repeat `clusterctl node sleep {name}`, or undo it with `clusterctl node wake {name}`"
     return warning("quorum", node, text, fix, code="sleep_unfinished")

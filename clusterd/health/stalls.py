@@ -81,8 +81,8 @@ class StallHistory:
         names = [name_of(peer) for peer in often if peer != _QUORUM]
         lost = f"contact with {join_names(names)}" if names else "the quorum"
         text = f"{lost} was lost {TIMES} times or more within an hour"
-        text += f", for up to {silence:.1f} s and without a restart: a line or a host stalls"
-        fix = f"To bridge that, and notice a dead node only after {wanted + FORMING:.1f} s"
+        text += f", for up to {silence:.1f} s and without a restart: a link or a host is stalling"
+        fix = f"To tolerate such stalls (a failed node is then detected only after {wanted + FORMING:.1f} s)"
         return warning("stalls", None, text, f"{fix}: clusterctl config set totem.token {wanted}000", code="stalls")
 
     def _follow(self, token: float) -> None:

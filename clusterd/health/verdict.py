@@ -55,7 +55,7 @@ class VerdictSummary:
         if removed := cluster.get("removed"):
             return f"{removed['by']} removed this node from the cluster, which continues without it."
         if "Forced" in quorum["flags"]:
-            return "Local mode: this node acts alone, whatever the other nodes do."
+            return "Local mode: this node works on its own and ignores the other nodes."
         if cluster.get("standalone"):
             return "This host is not in a cluster."
         if gives_way(status):

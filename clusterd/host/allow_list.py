@@ -27,7 +27,7 @@ def read_list(path: Path, entry: str, owners: Collection[int] = (0,)) -> list[st
     with open(descriptor, encoding="utf-8", errors="replace") as file:  # noqa: PTH123
         for name, found in ((path, os.fstat(descriptor)), (path.parent, path.parent.stat())):
             if found.st_uid not in owners or found.st_mode & 0o022:
-                text = f"no {entry} is allowed, because other users than root can change {name}"
+                text = f"no {entry} is allowed, because users other than root can change {name}"
                 raise ConfigRefused(text, f"check {path}, then run: chown root {name} && chmod go-w {name}")
         return [line for line in file.read().split("\n") if line and not line.startswith("#")]
 

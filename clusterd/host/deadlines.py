@@ -45,7 +45,7 @@ def run_command(
     try:
         output, errors = process.communicate(timeout=timeout)
     except subprocess.TimeoutExpired:
-        raise timed_out(f"`{shlex.join(command)}` did not end", timeout, changes) from None
+        raise timed_out(f"`{shlex.join(command)}` did not finish", timeout, changes) from None
     finally:
         process.kill()
         with contextlib.suppress(subprocess.TimeoutExpired):

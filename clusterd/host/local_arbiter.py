@@ -38,7 +38,7 @@ def ask(path: str, request: str, **arguments: Any) -> dict[str, Any]:
         problem = f"clusterd-qnetd did not respond to `{request}`"
         raise timed_out(problem, seconds, changes and isinstance(error, TimeoutError)) from None
     except (OSError, ValueError) as error:
-        raise Failed(f"clusterd-qnetd does not answer: {error}", "see: journalctl -u clusterd-qnetd") from None
+        raise Failed(f"clusterd-qnetd is not responding: {error}", "see: journalctl -u clusterd-qnetd") from None
     if "error" in answer:
         raise from_wire(answer["error"])
     return answer

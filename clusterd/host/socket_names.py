@@ -88,7 +88,7 @@ def _bind(service: str) -> socket.socket:
 def _describe_holder(service: str) -> str:
     holder = find_holder(service)
     if holder is None:
-        return f"another process has the socket name {service}; find it with `ss -xap | grep @{service}`, end it"
+        return f"another process has the socket name {service}; find it with `ss -xap | grep @{service}`, stop it"
     if holder.uid:
         return (
             f"process {holder.pid} of user {holder.uid} has taken the socket name {service}; run `kill -9 {holder.pid}`"

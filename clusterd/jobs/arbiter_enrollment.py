@@ -158,7 +158,7 @@ def connect(host: str, port: int, cluster: str, permission: str | DeviceCredenti
         hint = "create a token there with `clusterd-qnetd invite`, then run `clusterctl arbiter setup` with it"
         raise Denied(f"{where}: this is not the arbiter that issued the cluster's certificate", hint) from None
     except (WireError, ssl.SSLError) as error:
-        raise Failed(f"{where} does not answer like an arbiter: {error}", "check the address and the port") from None
+        raise Failed(f"{where} does not respond like an arbiter: {error}", "check the address and the port") from None
     except OSError as error:
         raise connection_error(host, port, error, "clusterd-qnetd") from None
 

@@ -99,10 +99,10 @@ def plan_renewal(
         made.revoked = True
     elif certificates.days_left(authority.certificate, now) < NODE_DAYS + RENEW_DAYS:
         authority = certificates.renew_authority(authority, now)
-        why = f"a renewed certificate for the authority, valid for {CA_DAYS // 365} years"
+        why = f"a renewed CA certificate, valid for {CA_DAYS // 365} years"
     elif certificates.is_from_future(authority.certificate, now):
         authority = certificates.renew_authority(authority, now)
-        why = "a renewed certificate for the authority: the old one was not valid yet"
+        why = "a renewed CA certificate: the old one was not valid yet"
     else:
         why = ""
     if why:
@@ -150,7 +150,7 @@ def _wanting(has: CertificatePair | None, authority: CertificatePair, names: set
     if not certificates.key_matches(has):
         return "the key did not match the certificate"
     if not certificates.is_signed_by(has.certificate, authority.certificate):
-        return "the old one was not signed by the cluster's authority"
+        return "the old one was not signed by the cluster's CA"
     if certificates.is_from_future(has.certificate, now):
         return "the old one was not valid yet"
     left = certificates.days_left(has.certificate, now)

@@ -185,7 +185,9 @@ class Mount:
         self._system.set_starting(False)
         self._pump()
         if not done:
-            self._log.warning("daemon: no file tree yet, so all files fail with EIO: run clusterctl status")
+            self._log.warning(
+                "daemon: no cluster file system yet, so every file access fails with EIO: run clusterctl status"
+            )
             self._notify.status("waiting for clusterd")
             await wait(timeout=START_TIMEOUT - TREE_TIMEOUT)
         first.cancel()

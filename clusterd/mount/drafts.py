@@ -311,7 +311,7 @@ class Drafts:
         self._host.handles.fail(self._file(draft).inode, reported)
         self.lost.add(draft.path, reported)
         self._end(draft, problem)
-        why = "may be lost: the cluster did not answer" if problem == errno.ETIMEDOUT else f"lost: {strerror(problem)}"
+        why = "may be lost: the cluster did not respond" if problem == errno.ETIMEDOUT else f"lost: {strerror(problem)}"
         self._host.out.append(LogLine(f"{draft.path}: temporary file {why}"))
         self._host.show(draft.path, partial(self._continue, draft, then))
 

@@ -249,7 +249,7 @@ class Handles:
             return
         node = handle.node
         if handle.failed and handle.buffer is not None and handle.buffer.changed:  # shells ignore errors of close(2)
-            unknown = "may not have been saved: the cluster did not answer"
+            unknown = "may not have been saved: the cluster did not respond"
             why = unknown if handle.failed == errno.ETIMEDOUT else f"not saved: {os.strerror(handle.failed)}"
             self._output(LogLine(f"{node.path}: write {why}"))
         if handle.cached:

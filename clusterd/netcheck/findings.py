@@ -159,12 +159,15 @@ def _slow(link: int, rows: list[ProbeRow], nodes: int | None, token: float | Non
         latency = max(row["latency_s"] or 0.0 for row in slow)
         message = f"is {'slow' if high else 'slightly slow'}: latency {format_milliseconds(latency)}."
         write = format_milliseconds(latency * max(2, nodes or 0) / 2)  # half a round trip from each node to the next
-        advice = f"A LAN takes less than 5 ms. It works, but with {nodes or 'two'} nodes, a write may take {write}."
+        advice = (
+            f"A LAN has a latency below 5 ms. This link works, but with {nodes or 'two'} nodes, "
+            f"a write may take {write}."
+        )
         if token is not None and high:
-            advice += f" A dead node is noticed after {token + FORMING:.1f} s."
+            advice += f" A failed node is detected after {token + FORMING:.1f} s."
         if token is not None and latency >= token / 2:  # a path is down after that
             advice = (
-                f"That is too long for the token timeout of {token * 1000:.0f} ms. `clusterctl status` has the cure."
+                f"That is too long for the token timeout of {token * 1000:.0f} ms. `clusterctl status` shows the fix."
             )
             yield _problem("error", link, slow, message, advice)
         else:

@@ -184,7 +184,7 @@ class GiveWay:
             if is_due and self._replica.holds_up_writes and self._would_help():
                 self._leave(now)
         elif (returns_at := self.returns_at) is not None and now >= returns_at and disk.latencies[1] < STALL_TIMEOUT:
-            self._return("its disk works again", now)
+            self._return("this node's disk works again", now)
         if (self._failed or self._absence is not None) and now >= self._notice_at:
             self._notify_outsiders(now)
         is_watching = in_trouble or self._absence is not None or self._answers.is_wanted
@@ -211,8 +211,8 @@ class GiveWay:
         self._absence = _Absence(now, self._hold, now + self._return_timeout)
         self._probe_at = now
         self._context.log.warning(
-            "node: giving way, so that the other nodes can write: "
-            f"this node returns once its disk has worked for {self._hold:g} s"
+            "node: stepping down, so that the other nodes can write: "
+            f"this node rejoins once its disk has worked for {self._hold:g} s"
         )
         self._standby.start(now, delay=self._context.active_config.config.transport.totem.token)
         self._set_away(True, now)
@@ -223,16 +223,16 @@ class GiveWay:
         elif not self._endpoint.srp.reserved:
             return  # joining would need a write to the disk
         elif kind == Notice.WELCOME:
-            self._return("the other nodes can write without its disk", now)
+            self._return("the other nodes can write without this node's disk", now)
         elif kind == Notice.NOT_WRITING and now >= absence.return_at:
             if not absence.helped:
                 self._retry = min(max(2 * self._retry, RETRY_FIRST), RETRY_MAX)
                 self._retry_at = now + self._retry
-            self._return("the other nodes cannot write without it either, and may need its vote", now)
+            self._return("the other nodes cannot write without this node either, and may need its vote", now)
 
     def _return(self, reason: str, now: float) -> None:
         self._absence, self._returned_at = None, now
-        self._context.log.info(f"node: returning to the ring: {reason}")
+        self._context.log.info(f"node: rejoining the ring: {reason}")
         self._standby.stop()
         self._set_away(False, now)
 

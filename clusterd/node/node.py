@@ -272,7 +272,7 @@ class Node:
         """
         self.router.check_lease(now)
         if self.parts.outbox.waiting:  # otherwise, repeated requests would fill the memory while the ring is down
-            raise QueueFull("the ring has no room for a request to stop a node: try again")
+            raise QueueFull("the ring is too busy to accept a request to stop a node: try again")
         self.parts.outbox.send(STOP, stop_request.encode(node, reason))
         self._route_all(now)
 

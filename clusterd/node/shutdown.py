@@ -220,7 +220,9 @@ class Shutdown:
         if is_new_author or not self.is_active:
             origin = _ORIGINS[role].format(self._context.active_config.config.name_of(sender))
             left = self.deadline - now
-            self._context.log.warning(f"shutdown: {origin}. Writes end, and this host powers off within {left:.0f} s")
+            self._context.log.warning(
+                f"shutdown: {origin}. Writes are refused from now on, and this host powers off within {left:.0f} s"
+            )
         if not self.is_active:
             self.stage = Stage.GUESTS
             self._notice_at = now
@@ -232,13 +234,15 @@ class Shutdown:
         """Forget the orders of the nodes that have been removed from the nodelist."""
         listed = self._context.active_config.config.transport.nodes
         for sender in sorted(self._orders.keys() - listed.keys() - {self._context.me}):
-            self._context.log.warning(f"shutdown: the order of node {sender} is void, because that node was removed")
+            self._context.log.warning(
+                f"shutdown: ignoring the request from node {sender}, because that node was removed"
+            )
             del self._orders[sender]
             self._times = _earliest(self._orders.values())
 
     def _call_off(self, now: float) -> None:
         """Go back to RUNNING."""
-        self._context.log.warning("shutdown: called off. This host stays on, and accepts writes again")
+        self._context.log.warning("shutdown: cancelled. This host stays on, and accepts writes again")
         self.stage = Stage.RUNNING
         self.turn = _NOBODY
         self.is_late = False

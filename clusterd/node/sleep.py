@@ -150,7 +150,7 @@ class Sleep:
             return "the change is not on its disk"
         voter_set, pending = replica.log.voter_sets(replica.state.index)  # applied means committed and on this disk
         if pending is not None or any(voter_set.votes.get(node, 0) > config.votes[node] for node in config.sleeping):
-            return "the files still count its vote"
+            return "the cluster file system still counts its vote"
         return ""
 
     def _find_behind(self) -> str:
@@ -176,12 +176,12 @@ class Sleep:
                 return f"{config.name_of(node)} has not stored the change"
         # A change that this node leaves in the middle would stay in doubt, or be rolled back, for lack of its answer.
         if self._reconfig.agreement.pending_text:
-            return "another change is under way"
+            return "another change is in progress"
         if not sleep_plan.is_device_balanced(ConfigDraft(config.text)):
-            return "the arbiter does not have its votes back"
+            return "the arbiter's votes have not been restored"
         self._reconfig.refusal = f"{config.name_of(context.me)} is powering off: try again when it is asleep"
         self._powered_off_at = now
-        self._events.append(PowerOff("it sleeps"))
+        self._events.append(PowerOff("it is going to sleep"))
         return "it is powering off"
 
     def _wake_up(self, mark: SleepMark, now: float) -> str:
@@ -216,7 +216,7 @@ class Sleep:
         if not any(context.active_config.config.votes.get(node) for node in self._members):
             return "no member has a vote"  # quorate only by `recover`, whose changes must not meet another one
         if agreement.pending_text or self._reconfig.trial_coordinator.trial.is_open:
-            return "another change is under way"
+            return "another change is in progress"
         if now >= self._retry_at:
             self._retry_at = now + _FIRST_RETRY
             try:

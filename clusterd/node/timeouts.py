@@ -96,9 +96,9 @@ class Timeouts(Service):
             return "set by totem.token_coefficient"
         if old := self._links.old_peers(now):
             return f"fixed while {config.name_of(old[0])} runs an older version"
-        chosen = f"chosen by the cluster: {describe_choice(self.choice, config.name_of)}"
+        chosen = f"adaptive: {describe_choice(self.choice, config.name_of)}"
         if behind := self._reconfig.agreement.members_below(self.choice.token):
-            return f"{chosen}; without effect until {config.name_of(behind[0])} has saved it to its disk"
+            return f"{chosen}; not in effect until {config.name_of(behind[0])} has saved it to its disk"
         return chosen
 
     def shortfall(self, now: float) -> Shortfall | None:
@@ -137,7 +137,9 @@ class Timeouts(Service):
         if round_trip >= ping_timeout:
             return Shortfall("a round trip", round_trip, "ping", ping_timeout, None if can_choose else need.token)
         if rotation + most.totem.hold >= most.totem.token:
-            return Shortfall("a rotation", rotation, "token", most.totem.token, None if can_choose else need.token)
+            return Shortfall(
+                "a token rotation", rotation, "token", most.totem.token, None if can_choose else need.token
+            )
         return None
 
     def _may_choose(self, now: float) -> bool:

@@ -86,7 +86,9 @@ def _load(path: Path) -> Identity:
         context.load_verify_locations(cadata=authority.decode())
     except (ValueError, ssl.SSLError):
         text = f"{path} is damaged"
-        again = "run `clusterd-qnetd forget CLUSTER` here and `clusterctl arbiter setup HOST` there"
+        again = (
+            "run `clusterd-qnetd forget CLUSTER` on this host and `clusterctl arbiter setup HOST` on one of its nodes"
+        )
         raise Failed(
             text, f"restore it from a backup; or delete it, start again, and for each cluster {again}"
         ) from None

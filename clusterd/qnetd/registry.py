@@ -120,7 +120,7 @@ class Registry:
         await self._save_tokens()  # tries the disk
         if self.is_connected(cluster):
             text = f"the original cluster {cluster} is still running and uses this arbiter"
-            raise Conflict(text, "switch off its nodes and run the command again, or use another arbiter")
+            raise Conflict(text, "power off its nodes and run the command again, or use another arbiter")
 
     async def enroll_provisionally(self, cluster: str, request: bytes, token: str, former: bytes) -> bytes:
         """Enroll a key provisionally, and return its certificate.

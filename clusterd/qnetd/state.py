@@ -56,11 +56,13 @@ class StateDirectory:
         path = self.path / name
         try:
             if spare_files.read_file(path) != data:
-                self._log.warning(f"state: {path} is missing or damaged: restoring it from its spare; check the disk")
+                self._log.warning(
+                    f"state: {path} is missing or damaged: restoring it from its spare copy; check the disk"
+                )
                 spare_files.replace_damaged(path, data)
             spare_files.update_spare(path, data, self._log)
         except OSError as error:
-            self._log.error(f"state: cannot write {path} and its spare: {error.strerror or error}")
+            self._log.error(f"state: cannot write {path} and its spare copy: {error.strerror or error}")
 
     def read_clusters(self) -> dict[str, bytes]:
         """Return the content of each cluster's key file, by cluster name. Files with no intact copy are skipped.

@@ -488,8 +488,8 @@ class Agreement:
         elif len({reports[n].digest for n in same}) > 1:
             names = ", ".join(self._name_of(n) for n in same)
             self._log.warning(
-                f"config: version {version} differs between {names}: to give all of them the same text, "
-                "make a change with `clusterctl config edit` on a node whose text is right"
+                f"config: version {version} differs between {names}: to give all of them the same configuration, "
+                "make a change with `clusterctl config edit` on a node whose configuration is correct"
             )
 
     def propose_active(self) -> None:
@@ -644,5 +644,8 @@ class Agreement:
 
 
 def _newer_elsewhere(missing: str) -> str:
-    text = "an absent node or a lost disk may have a newer configuration: bring it back, or run `clusterctl recover`"
+    text = (
+        "an absent node or a lost disk may have a newer configuration: bring that node or disk back, "
+        "or run `clusterctl recover`"
+    )
     return f"{text} ({missing})"

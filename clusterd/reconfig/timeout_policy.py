@@ -83,7 +83,11 @@ def describe_choice(choice: TimeoutChoice, name_of: Callable[[NodeId], str]) -> 
         return f"the network to {name_of(choice.peer)} has stalled for {measured}"
     if choice.cause is Cause.JOINING:
         return f"a round trip to a joining host took {measured}"
-    return "the network is fast and steady" if choice.token == DEFAULT_TOKEN else "lowered in steps, while all is quiet"
+    return (
+        "the network is fast and steady"
+        if choice.token == DEFAULT_TOKEN
+        else "being lowered in steps while the network is stable"
+    )
 
 
 class TimeoutPolicy:

@@ -112,11 +112,11 @@ class TreeCopy:
             return False
         self._refusal = ""
         last = f"; last written by {config.name_of(entry.writer)}" if entry is not None else ""
-        self._log.debug(f"config: updating {CONFIGURATION} in the tree to version {config.config_version}{last}")
+        self._log.debug(f"config: updating {CONFIGURATION} in /etc/pve to version {config.config_version}{last}")
         return True
 
     def _log_refusal(self, refusal: str) -> None:
         """Log why corosync.conf in the tree cannot be updated, unless the reason is the same as last time."""
         if refusal != self._refusal:
-            self._log.warning(f"config: cannot update {CONFIGURATION} in the tree: {refusal}")
+            self._log.warning(f"config: cannot update {CONFIGURATION} in /etc/pve: {refusal}")
         self._refusal = refusal

@@ -74,11 +74,13 @@ def _checked(decode: Callable[[bytes], object]) -> Callable[[bytes], object]:
 
 
 RECORDS = {
-    RING_SEQ: Record(strip_checksum, bytes(8), "the ring numbers that this node has used; it skips many instead"),
+    RING_SEQ: Record(
+        strip_checksum, bytes(8), "the ring numbers that this node has used; to be safe, it skips many numbers"
+    ),
     statefile.NAME: Record(
         statefile.decode_file,
         statefile.encode(SavedState()),
-        "the highest expected votes that this node has seen; it expects those of corosync.conf",
+        "the highest expected votes that this node has seen; it uses the expected votes from corosync.conf instead",
     ),
     removed_nodes.NAME: Record(
         _checked(removed_nodes.decode),
@@ -88,7 +90,7 @@ RECORDS = {
     prepared.NAME: Record(
         _checked(prepared.decode),
         prepared.PreparedChanges().encode(),
-        "a change of the configuration that was under way; start all nodes before the next change",
+        "a configuration change that was in progress; start all nodes before the next change",
     ),
     trial_record.NAME: Record(
         _checked(trial_record.decode),
@@ -237,7 +239,7 @@ class _StateDirectory:
             path = self._path / name
             data, intact = read_file(path), self.read(name)
             if intact is not None and intact != data:
-                yield Damage(path, _describe(path, data), intact, "its spare", manual=False)
+                yield Damage(path, _describe(path, data), intact, "its spare copy", manual=False)
             elif intact is None and name in RECORDS and (data is not None or self._has_existed(name)):
                 content = append_checksum(_substitute(name, generation))
                 yield Damage(path, f"{_describe(path, data)} and has no usable copy", content, loss=RECORDS[name].loss)
@@ -369,7 +371,7 @@ def _check_identity(path: Path, copy: bytes | None, config: ClusterConfig) -> It
     if data is not None and len(data) == authkey.IDENTITY and not _is_listed(data, config):
         text = f"{path} does not match the identity listed for {name}"
     if _is_listed(copy, config):
-        yield Damage(path, text, copy, "its spare", manual=False)
+        yield Damage(path, text, copy, "its spare copy", manual=False)
     elif len(config.transport.nodes) == 1:
         advice = "run `clusterctl leave --alone`, then `clusterctl create NAME`: this host keeps its files"
         yield Damage(path, text, None, advice=advice)

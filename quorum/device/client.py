@@ -239,7 +239,7 @@ class DeviceClient:
     def receive(self, data: bytes, now: float) -> None:
         """Handle bytes from the arbiter: plain text before TLS starts, and decrypted data afterwards."""
         if not self._allowance.take(now, len(data)) and not isinstance(self._phase, Pause):
-            self._close("it sends too much", now)
+            self._close("it sends too much data", now)
             return
         self._splitter.feed(data)
         while not isinstance(self._phase, Pause) and (frame := self._splitter.next_frame()) is not None:
@@ -589,4 +589,7 @@ class DeviceClient:
             self._enter(Pause(now), now)
 
 
-_KINDS_OF_ARBITERS = {True: "it is a witness", False: "it is a corosync-qnetd, which keeps no record"}
+_KINDS_OF_ARBITERS = {
+    True: "it keeps a record of the newest writes",
+    False: "it is a corosync-qnetd, which keeps no record",
+}

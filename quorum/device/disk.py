@@ -80,7 +80,10 @@ class Disk:
 
     def _set_error(self, error: str) -> None:
         if error and not self.error:
-            self._log.error(f"arbiter: cannot write to the disk, so no half of a cluster gets the vote: {error}")
+            self._log.error(
+                "arbiter: cannot write to the disk, "
+                f"so a partition with only half of a cluster's nodes cannot get the vote: {error}"
+            )
         elif self.error and not error:
             self._log.info("arbiter: the disk works again")
         self.works, self.error = not error, error

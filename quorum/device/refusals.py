@@ -11,8 +11,8 @@ def describe_refusal(code: int, options: DeviceOptions) -> str:
     """Return a clause that explains why the arbiter refused a message, and what to do."""
     known = {
         ErrorCode.UNSUPPORTED_ALGORITHM: f"it does not support the algorithm {ALGORITHM_NAMES[options.algorithm]} here",
-        ErrorCode.TIE_BREAKER_DIFFERS: "another node of this cluster uses another tie_breaker",
-        ErrorCode.ALGORITHM_DIFFERS: "another node of this cluster uses another algorithm",
+        ErrorCode.TIE_BREAKER_DIFFERS: "another node of this cluster uses a different tie_breaker",
+        ErrorCode.ALGORITHM_DIFFERS: "another node of this cluster uses a different algorithm",
         ErrorCode.DUPLICATE_NODE_ID: (
             "a node with this id is already connected; if this persists, another cluster has the same name"
         ),

@@ -13,12 +13,12 @@ EXPLANATIONS: dict[Reason, str] = {
     Reason.NO_HOLDER: "no vote, because no node with the newest writes is present",
     Reason.NO_RECORD: "no vote for half of the data, because the arbiter has no record of this cluster",
     Reason.TOO_FEW: "no vote, because less than half of the data is present",
-    Reason.WAITING: "no vote yet, because an older one may still count or other nodes may report",
-    Reason.NOT_CHOSEN: "no vote, because another part of the cluster has it",
+    Reason.WAITING: "no vote yet, because an earlier vote may still be valid, or other nodes may still report",
+    Reason.NOT_CHOSEN: "no vote, because another partition has it",
     Reason.DISK_FAILED: "no vote for half of the data, because the arbiter cannot write its record",
-    Reason.RESTARTED: "no vote yet, because one from before the arbiter's restart may still count",
+    Reason.RESTARTED: "no vote yet, because a vote from before the arbiter's restart may still be valid",
     Reason.NOT_CONFIGURED: "no vote, because the node is not in the cluster's newest configuration",
-    Reason.UNKNOWN: "no vote, for a reason that only later versions know",
+    Reason.UNKNOWN: "no vote, for a reason that only later versions of clusterd know",
 }
 
 

@@ -57,7 +57,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "asleep-before-the-voter-set",
         SLEEP,
-        '            return "the files still count its vote"\n',
+        '            return "the cluster file system still counts its vote"\n',
         "            pass\n",
         "Z1",
         "The store still needs the node that has powered off.",

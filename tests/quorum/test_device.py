@@ -117,7 +117,7 @@ def test_master_wins() -> None:
     world.ring(1)
     cast(world, 1, True, master=True)
     assert world.quorate(1)
-    assert world.last(1).reason == "2 of 5 votes, 3 needed, but the quorum device has chosen this part of the cluster"
+    assert world.last(1).reason == "2 of 5 votes, 3 needed, but the quorum device has chosen this partition"
 
 
 def test_a_verdict_that_needs_the_device_needs_all_members() -> None:

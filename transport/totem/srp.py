@@ -258,7 +258,7 @@ class Srp:
         if self._running:
             membership.update_row(now)
             if withdrawn:
-                membership.enter_gather("this node gives way", now)
+                membership.enter_gather("this node steps down", now)
 
     def set_impaired(self, impaired: bool, now: float) -> None:
         """Set whether this node is unable to work.

@@ -81,7 +81,7 @@ class ExternalDevice:
         config = self._node.active_config.config
         if config.device is not None:
             return f"clusterd itself is connected to the arbiter {config.device.host}: disable corosync-qdevice"
-        return "" if config.quorum.device else "corosync.conf has no section quorum.device"
+        return "" if config.quorum.device else "corosync.conf has no quorum.device section"
 
     def _check_name(self, name: str) -> CsError:
         if self._refusal():  # the configuration has changed since the program registered

@@ -66,7 +66,7 @@ class IpcServer:
         try:
             self._socket = sockets.listen(self._path)
         except (OSError, Refused) as error:
-            self._log.warning(f"programs of corosync and pmxcfs cannot connect: {error}")
+            self._log.warning(f"programs written for corosync or pmxcfs cannot connect: {error}")
             return
         self._loop.add_reader(self._socket, self._accept)
 
@@ -210,7 +210,7 @@ class Listener:
                 self._on_request(Request.decode(data), files)
                 return
         except WireError as error:
-            self._server._log.info(f"clusterd-compat belongs to another version and has to restart: {error}")
+            self._server._log.info(f"clusterd-compat is a different version and must restart: {error}")
             self._send(Answer(Kind.CLOSED, 0))  # shows it this version
             _close(files)
         self.close()

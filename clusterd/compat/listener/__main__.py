@@ -84,8 +84,8 @@ async def serve(program: str, path: str, log: Log) -> int:
             helpers.append(loop.create_task(repeat(lambda: files_of_metrics.follow(path, log), log)))
         elif owns_host:
             helpers.append(loop.create_task(repeat(lambda: config_copy.follow(path, log), log)))
-        log.info(f"accepting programs of {program}")
-        notify.ready(f"accepting programs of {program}")
+        log.info(f"accepting programs written for {program}")
+        notify.ready(f"accepting programs written for {program}")
         stopping = loop.create_task(stop.wait())
         await asyncio.wait((*helpers, stopping), return_when=asyncio.FIRST_COMPLETED)
         if stop.is_set():

@@ -55,7 +55,9 @@ class DaemonLink:
                 except OSError:
                     pass
                 except WireError as error:
-                    self._log.error(f"clusterd belongs to another version, starting the installed one: {error}")
+                    self._log.error(
+                        f"clusterd is a different version, so restarting with the installed version: {error}"
+                    )
                     return
                 finally:
                     self.close()
@@ -90,7 +92,7 @@ class DaemonLink:
     def serve(self, request: Request, files: Sequence[int]) -> None:
         """Hand a program's connection over to the daemon. Raises OSError."""
         if self._socket is None:
-            raise OSError("clusterd has ended")
+            raise OSError("clusterd has exited")
         socket.send_fds(self._socket, [request.encode()], files)
         self._served.add(request.number)
 

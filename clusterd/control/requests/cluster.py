@@ -57,7 +57,7 @@ class RewriteConfig(ClusterChange):
 
 @operation("configure", "owner", cluster.Reloaded, http="PUT /config", ends_sessions=True)
 class Configure(ConfigChange):
-    """Apply another corosync.conf on all nodes.
+    """Apply a new corosync.conf on all nodes.
 
     text:    the new corosync.conf.
     version: the configuration version that `text` is based on, which must still be active.
@@ -114,7 +114,7 @@ class RotateKey(ClusterChange):
 
 @operation("shutdown", "owner", shutdown.ShutdownState)
 class ShutDown(Change):
-    """Begin to stop all guests, and to power off all hosts.
+    """Start a cluster shutdown: stop all guests, then power off all hosts.
 
     within: seconds after which the hosts power off at the latest.
     """
@@ -127,4 +127,4 @@ class ShutDown(Change):
 
 @operation("shutdown_watch", "read", shutdown.ShutdownState, stream=True)
 class WatchShutdown(Request):
-    """Stream the node's part in a shutdown: now, at each change, and every second while one is in progress."""
+    """Stream the node's shutdown state: now, at each change, and every second during a shutdown."""

@@ -76,7 +76,7 @@ class ListLeases(Request):
 
 @operation("lease_release", "write", status.LeaseReleased, http="DELETE /leases/{name}")
 class ReleaseLease(LeaseRequest, Change):
-    """Take a lock away from its holder."""
+    """Force the release of a lock that another client holds."""
 
     timeout: Seconds = 10.0
     operation_id: OperationId

@@ -66,7 +66,7 @@ class HostBelongings(BaseModel):
     @model_validator(mode="after")
     def _unique(self) -> HostBelongings:
         if len({guest.id for guest in self.guests}) < len(self.guests):
-            raise ValueError("guests: a number is listed twice")
+            raise ValueError("guests: an ID is listed twice")
         return self
 
 

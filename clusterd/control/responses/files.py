@@ -22,7 +22,7 @@ class Changed(TypedDict):
 
 
 class Files(TypedDict):
-    """Several files, all read at the same revision of the tree.
+    """Several files, all read at the same revision of /etc/pve.
 
     missing: the requested paths at which no file exists.
     """
@@ -35,7 +35,7 @@ class Files(TypedDict):
 class Done(TypedDict):
     """The result of a transaction.
 
-    revision: the tree's revision after the transaction.
+    revision: the file system's revision after the transaction.
     """
 
     revision: int
@@ -43,7 +43,7 @@ class Done(TypedDict):
 
 
 class TreeLimits(TypedDict):
-    """The tree's limits (see cfs/limits.py)."""
+    """The limits of the cluster file system (see cfs/limits.py)."""
 
     file_bytes: int
     total_bytes: int
@@ -52,11 +52,11 @@ class TreeLimits(TypedDict):
 
 
 class Mark(TypedDict):
-    """The state of this node's tree.
+    """The state of this node's copy of /etc/pve.
 
     node:    the node's name.
-    history: identifies the tree's history. Revisions are comparable only within the same history.
-    reason:  why the tree is not writable, or "".
+    history: identifies the file system's history. Revisions are comparable only within the same history.
+    reason:  why /etc/pve is not writable, or "".
     level:   the store level, which determines the operations that the log may contain (see cfs/limits.py).
     group:   the id of the Unix group whose members may read all files that are not private, or None.
     """
@@ -74,7 +74,7 @@ class Mark(TypedDict):
 
 
 class FollowEvent(TypedDict, total=False):
-    """An event in the tree stream. It has exactly one of these fields (see clusterd/server/handlers/tree_stream.py)."""
+    """An event in the stream of /etc/pve. It has exactly one of these fields."""
 
     whole: bool
     gone: list[str]
@@ -104,7 +104,7 @@ class Entry(TypedDict):
 class Listing(TypedDict):
     """One page of a directory.
 
-    revision: the tree's revision.
+    revision: the file system's revision.
     more:     whether further entries follow on the next page.
     """
 
@@ -115,7 +115,7 @@ class Listing(TypedDict):
 
 
 class Change(TypedDict):
-    """One change to the tree.
+    """One change to /etc/pve.
 
     to: the new path if `op` is mv, otherwise None.
     """
@@ -128,7 +128,7 @@ class Change(TypedDict):
 
 
 class PastChange(TypedDict):
-    """One change to the tree that this node has recorded.
+    """One change to /etc/pve that this node has recorded.
 
     to:     the new path if `op` is mv, otherwise None.
     writer: the node that made the change; None if this is unknown.
@@ -150,7 +150,7 @@ class PastChange(TypedDict):
 class PastChanges(TypedDict):
     """The latest changes to an entry and everything below it, newest first.
 
-    revision: the tree's revision.
+    revision: the file system's revision.
     more:     whether there are older changes.
     """
 
@@ -169,7 +169,7 @@ class PastEntry(TypedDict):
 
 
 class PastEntries(TypedDict):
-    """One page of tree entries as they were at an earlier revision.
+    """One page of files and directories as they were at an earlier revision.
 
     after: the value to pass when requesting the next page; None on the last page.
     """
@@ -182,9 +182,9 @@ class PastEntries(TypedDict):
 class SetAside(TypedDict):
     """An item of data that the node has quarantined.
 
-    revisions: the first and last revision if the item is a whole tree; otherwise [0, 0].
-    entries:   the number of entries in a tree, or the number of writes in a log tail.
-    kind:      `tail` (the last writes of a log), `store` (a whole tree) or `damaged`.
+    revisions: the first and last revision if the item is a whole store; otherwise [0, 0].
+    entries:   the number of entries in a store, or the number of writes in a log tail.
+    kind:      `tail` (the last writes of a log), `store` (a whole copy of /etc/pve) or `damaged`.
     reason:    why the data was quarantined, in one sentence.
     planned:   True if an operator chose to discard the data, for example by joining a cluster. Older daemons omit it.
     """
@@ -208,7 +208,7 @@ class QuarantinedEntry(TypedDict):
 
     type:     `file`, `dir` or `removed`.
     complete: whether the whole content is known.
-    present:  how the same path in the current tree compares: `missing`, `same` or `other`.
+    present:  how the same path in /etc/pve now compares: `missing`, `same` or `other`.
     """
 
     path: str

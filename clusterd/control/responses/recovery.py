@@ -8,10 +8,10 @@ from typing_extensions import TypedDict
 
 
 class Copy(TypedDict):
-    """One member's copy of the tree.
+    """One member's copy of /etc/pve.
 
     reliable:   False if this copy must be replaced with another member's.
-    same:       whether the copy is identical to this node's tree.
+    same:       whether the copy is identical to this node's copy.
     last_write: Unix time of the last write, by the writer's clock. None if the copy has writes that this node lacks.
     unsettled:  the number of logged writes beyond the copy's revision, left over from before a restart. They take
                 effect if this copy is chosen. None if unknown.
@@ -34,7 +34,7 @@ class Copy(TypedDict):
 class Missing(TypedDict):
     """A configured node that is not a member.
 
-    holds_data: whether the node may have a copy of the tree.
+    holds_data: whether the node may have a copy of /etc/pve.
     answers:    whether the node is currently reachable on the network.
     last_heard: Unix time when the node was last reachable; None if it has not been reachable since this daemon started.
                 Meaningful only if `answers` is false.
@@ -52,12 +52,12 @@ class Missing(TypedDict):
 class Recovery(TypedDict):
     """The state of a cluster without a majority, as far as this node knows.
 
-    needed:      whether a recovery is needed: no majority is present, no majority has the tree, or two histories
+    needed:      whether a recovery is needed: no majority is present, no majority has the files, or two histories
                  conflict.
-    alarm:       whether two histories of the tree conflict.
+    alarm:       whether two histories of /etc/pve conflict.
     reason:      why the store refuses writes; None if it accepts them.
-    removed:     nodes that are no longer configured, but count toward the tree's majority until the next recovery.
-    gone:        nodes that used to have the tree but are now missing, removed, or without their copy.
+    removed:     nodes that are no longer configured, but count toward the data majority until the next recovery.
+    gone:        nodes that used to store the files but are now missing, removed, or without their copy.
     arbiter:     `connected` if the arbiter will record the recovery. `lost` if it cannot, in which case it will be
                  removed. None if no arbiter is set up.
     removes_arbiter: whether the recovery will remove the arbiter, because it is lost or its votes block node removal.

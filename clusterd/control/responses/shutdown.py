@@ -20,7 +20,7 @@ class ShutdownState(TypedDict):
     """This node's part in a shutdown.
 
     turn:   guests with at least this rank may be shut down now.
-    late:   True if the guests that still run must be switched off.
+    late:   True if the guests that are still running must be stopped by force.
     left_s: seconds until this host powers off at the latest; None unless a shutdown is in progress.
     nodes:  the last stage that each configured node has reported.
     """

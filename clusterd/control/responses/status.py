@@ -22,7 +22,7 @@ class Votes(TypedDict):
 
 
 class Quorum(TypedDict):
-    """This node's quorum verdict, and the reason for it.
+    """This node's quorum state, and the reason for it.
 
     flags:   the active votequorum flags, in votequorum's order.
     reason:  why the node is or is not quorate, in one sentence.
@@ -50,12 +50,12 @@ class Node(TypedDict):
     level:      the highest store level (cfs/limits.py) that the member supports; None if unknown.
     qdevice:    the `Qdevice` column of corosync-quorumtool, such as A,V,NMW; None if no quorum device is configured or
                 the node is not a member.
-    gives_way:  why a running node stays outside the ring, or None. The value is `disk_failed`, or `disk_recovering` if
+    gives_way:  why a running node has stepped down, or None. The value is `disk_failed`, or `disk_recovering` if
                 the disk works again but has not done so for long enough.
     mode:       `sleeping` from the start of `node sleep` until the node has its votes back, so it may be online.
                 Otherwise `maintenance` or `active`.
-    site:       the node's room or town; None if it has none.
-    too_slow:   True if the node answers, but is no member because the network is slower than the timeouts.
+    site:       the name of the node's site; None if it has none.
+    too_slow:   True if the node answers, but is not a member because the network is too slow for the timeouts.
 
     Older daemons omit the optional fields.
     """
@@ -194,8 +194,8 @@ class StoreInfo(TypedDict):
     state:        `synced`, `syncing`, `damaged` or `disk_error`.
     reason:       why writes are refused; "" if they are accepted.
     kind:         how the store's current epoch began. `majority`: with a majority of the nodes that hold the data.
-                  `narrow`: with quorum, but without that majority. `forced`: in local mode.
-    held_only_by: the nodes that have the writes made in a narrow or forced epoch.
+                  `narrow` (degraded): with quorum, but without that majority. `forced`: in local mode.
+    held_only_by: the nodes that have the writes made in a degraded or forced epoch.
     received:     bytes received so far in a state transfer; None if no transfer is running.
     alarm:        whether two histories conflict and an operator must choose one.
     level:        the store level in use (cfs/limits.py). Older daemons omit it.
@@ -281,7 +281,7 @@ class Problem(TypedDict):
 
 
 class MayFail(TypedDict):
-    """The machines of which any one can fail without stopping the cluster from accepting writes.
+    """The machines whose failure the cluster can survive: if any one of them fails, it still accepts writes.
 
     nodes:   the ids of the online nodes for which this is true.
     arbiter: whether this is true for the arbiter; None if there is no arbiter.

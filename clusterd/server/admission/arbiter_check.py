@@ -38,7 +38,7 @@ class ArbiterCheck:
         found = await self._query.ask({"host": host, "port": port}, TIMEOUT + 2.0)
         rows: list[ArbiterPath] = []
         for node, name in sorted(members.items()):
-            seconds, reason = found.get(node, (0.0, "the node has not answered"))
+            seconds, reason = found.get(node, (0.0, "the node has not responded"))
             rows.append({"id": node, "name": name, "round_trip_s": None if reason else seconds, "reason": reason})
         return rows
 

@@ -61,10 +61,13 @@ def check_host(
     elif abs(host.skew) >= CLOCK_WARNING:
         warnings.append(f"{_clocks(host.skew)}: synchronize both clocks with a time service")
     if host.guests and host.belongings is None:
-        text = f"{host.name} has guests ({join_first(host.guests, 5)}), which its version would leave behind"
+        text = (
+            f"{host.name} has guests ({join_first(host.guests, 5)}), "
+            "which its version of clusterd cannot bring into the cluster"
+        )
         problems.append(_problem(f"{text}: update {host.name} first", forced=True))
     if more := sorted(set(known) - set(host.guests)):
-        text = f"the cluster's files contain guests of an earlier node {host.name} ({join_first(more, 5)})"
+        text = f"/etc/pve contains guests of an earlier node named {host.name} ({join_first(more, 5)})"
         warnings.append(f"{text}, which will belong to this host")
     if host.version.split(".")[:1] != version.split(".")[:1]:
         problems.append(
@@ -97,7 +100,7 @@ def _identity(host: JoiningHost, nodes: Sequence[NodeConfig], online: Collection
                 text = f"the name {node.name} belongs to an offline node. To replace that node"
                 problems.append(_problem(f"{text}, remove it first: clusterctl node remove {node.name}"))
         elif node.name.lower() == host.name.lower():  # DNS and certificates would confuse them
-            text = f"the name {host.name} differs from that of the node {node.name} only in case"
+            text = f"the name {host.name} differs from the name of the node {node.name} only in upper and lower case"
             problems.append(_problem(f"{text}: rename this host"))
         if node.id == host.nodeid:
             problems.append(_problem(f"node id {node.id} belongs to {node.name}: omit --nodeid"))

@@ -63,7 +63,7 @@ class DeviceVotes:
             return
         draft = ConfigDraft(config.text)
         votes = device_section.wanted_votes(draft)
-        reason = "because a node has left" if self.is_due else "to suit the nodes"
+        reason = "because a node has left" if self.is_due else "to match the nodes' votes"
         self._checked = device_section.has_votes(draft, votes)
         try:
             while not device_section.has_votes(draft, votes):

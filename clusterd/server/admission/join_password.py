@@ -40,7 +40,10 @@ class JoinPassword:
         if totp.read_factor(file) is None:
             return await self._passwords.verify(address, ADMIN, file, secret, code, _USE_TOKEN)
         if not code:  # whatever the password is
-            raise CodeRequired(f"the cluster's password also needs a code of `admin`: enter one, or {_USE_TOKEN}")
+            raise CodeRequired(
+                "the cluster's password also needs a second-factor code of the user `admin`: enter a code, "
+                f"or {_USE_TOKEN}"
+            )
         self._passwords.require_attempt(address)
         now = self._clock()
         self._begun = {host: one for host, one in self._begun.items() if now < one[1]}

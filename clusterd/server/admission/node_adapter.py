@@ -123,7 +123,9 @@ class NodeCluster:
     async def raise_timeouts(self, round_trips: list[float]) -> None:
         least = self._node.timeouts.expect_host(round_trips, clock())
         if not await wait_until_async(lambda: self._node.agreement.shortest_exclusion >= least, RAISED_WITHIN):
-            raise Refused("not all members have raised their timeouts for this host: run `clusterctl status` on one")
+            raise Refused(
+                "not all members have raised their timeouts for this host: run `clusterctl status` on a member"
+            )
 
     def objections(self, text: bytes) -> list[str]:
         return self._node.active_config.find_objections(ChangeKind.CONFIG, text, False) or []

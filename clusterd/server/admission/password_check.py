@@ -139,7 +139,10 @@ class PasswordCheck:
             return await self.used.claim(user, step)
         self.guesses.count("codes", user)
         if self.guesses.total("codes", user).failures == FREE_FAILURES:
-            text = f"{FREE_FAILURES} wrong codes with the right password of {user}, the last from {address}"
+            text = (
+                f"{FREE_FAILURES} wrong second-factor codes with the correct password of {user}, "
+                f"the last from {address}"
+            )
             self._report(f"{text}: check the clock of the user's device, or change the password")
         return False
 

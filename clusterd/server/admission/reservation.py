@@ -86,7 +86,9 @@ def _add_guests(plan: Reservation, state: TreeState, host: JoiningHost, earlier:
         if (path in paths or entry is not None) and _is_file(state, mark := f"{PROTECTED_GUESTS}/{guest.id}"):
             # The mark may name the host's new id. Another node would then start the guest while the host is away.
             plan.parts.append(Part(op="rm", path=mark))
-            plan.warnings.append(f"guest {guest.id} loses its protection: run `clusterctl guest protect {guest.id}`")
+            plan.warnings.append(
+                f"VM {guest.id} is removed from HA: to add it again, run `clusterctl ha add {guest.id}`"
+            )
     folders = sorted({path.rpartition("/")[0] for path in paths})
     plan.parts += [Part(op="mkdir", path=folder, parents=True) for folder in folders]
     plan.parts += [Part(op="put", path=path, data=PLACEHOLDER) for path in paths]
@@ -100,10 +102,14 @@ def _describe_clash(name: str, guest: JoiningGuest, path: str, other: Guest, is_
     free:    a number that neither the host nor the cluster uses.
     """
     number = guest.id
+    subject = f"{'VM' if guest.folder == 'qemu-server' else 'container'} {number} on {name}"
     if other.path == path:
-        text = f"the cluster has a different file for guest {number} of {name}, which --force would keep"
-        return {"message": f"{text}: to keep this host's, run `clusterctl fs rm {path}` on a member", "forced": True}
-    text = f"guest {number} of {name} has the same {'disks' if is_same else 'number'} as guest {number} of {other.node}"
+        text = f"the cluster has a different configuration file for {subject}, which --force would keep"
+        return {
+            "message": f"{text}: to keep this host's file, run `clusterctl fs rm {path}` on a member",
+            "forced": True,
+        }
+    text = f"{subject} has the same {'disks' if is_same else 'ID'} as guest {number} on {other.node}"
     if is_same:
         fix = f"`clusterctl guest stop {number}` and `clusterctl fs rm {path}`"
     elif guest.folder == "qemu-server":

@@ -161,7 +161,7 @@ def _configuration_changes(what: str, answer: Answer) -> Iterator[Action]:
 
 def _reads(request: Request, answer: Answer) -> Iterator[Action]:
     if isinstance(request, FollowTree):
-        yield Action("read", "read the whole tree, with all private files")
+        yield Action("read", "read all of /etc/pve, including the private files")
     elif isinstance(request, ReadDiscarded):
         yield from [Action("read", f"read {request.path} in the quarantine {request.id}")] if request.path else ()
     else:

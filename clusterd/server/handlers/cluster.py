@@ -220,4 +220,4 @@ class Administration:
             raise Refused(REFUSED)
         if removed := self._views.removed:
             text = f"{removed['by']} removed this node from the cluster"
-            raise Refused(f"{text}: run `clusterctl leave` to use this host on its own and keep its tree")
+            raise Refused(f"{text}: run `clusterctl leave` to use this host on its own and keep its files")

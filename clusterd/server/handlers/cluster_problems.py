@@ -39,7 +39,7 @@ DETAILS_DELAY = 10.0
 Texts count seconds, and the onsets change on all nodes with each problem of any node. If every node published them at
 once, a problem that is caused by load would add enough load to last."""
 _CLOCKS_EVERY = 10  # updates between clock comparisons; nodes report their clocks at most that often
-_ABANDONED = "the command has not finished, and the node receives no guests"
+_ABANDONED = "the sleep command has not finished, and no guests are placed on the node"
 _MAX_NAME = 63  # of a host
 
 
@@ -240,7 +240,7 @@ class ClusterProblems:
         """Return advice for a caller who cannot read files because this node's store is damaged."""
         if hint := self._repair_hint():
             return f"To bring back what is readable: {hint[0].lower()}{hint[1:]}"
-        return "The other nodes are restoring it: try again, or use one of them"
+        return "The other nodes are restoring this node's files: try again, or use another node"
 
     def _store_problems(self, members: list[int]) -> Iterator[Problem]:
         """Yield a problem for each member with a damaged store or failed disk.

@@ -271,7 +271,7 @@ class LocalFiles:
         """
         state = self._node.replica.state
         if after > state.revision:
-            raise BadArgument(f"revision {after} is ahead of the tree, which is at {state.revision}")
+            raise BadArgument(f"revision {after} is ahead of /etc/pve, which is at revision {state.revision}")
         return [_change(c) for c in state.changes_since(after, limit)]
 
     async def discarded(self) -> DiscardedShape:

@@ -33,7 +33,7 @@ class OwnCertificateCheck:
             except UnusableError as error:
                 self._loaded = str(error)
             self._files = files
-        found, now, subject = self._loaded, time.time(), f"the own certificate of {name}"
+        found, now, subject = self._loaded, time.time(), f"{name}'s own certificate"
         fix = f"on {name}: clusterctl certificate set CHAIN KEY, or clusterctl certificate remove"
         if isinstance(found, str):
             text = f"{subject} cannot be used: {found}"

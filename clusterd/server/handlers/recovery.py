@@ -172,14 +172,14 @@ class ManualRecovery:
             text = f"the members are now {_ids(seen['members'])}, at revision {seen['revision']}"
             raise Conflict(f"the cluster has changed: {text}. Review the change, then try again", seen["revision"])
         if not seen["needed"]:
-            raise Refused("a majority is present and has the tree: there is nothing to recover")
+            raise Refused("a majority is present and has the files: there is nothing to recover")
         alive = [missing["name"] for missing in seen["missing"] if missing["answers"]]
         if alive:
-            raise Refused(f"still reachable: {', '.join(alive)}. Switch off these nodes or let them rejoin first")
+            raise Refused(f"still reachable: {', '.join(alive)}. Power off these nodes or let them rejoin first")
         if seen["refused"]:
             raise Refused(seen["refused"])
         gone = ", ".join(missing["name"] for missing in seen["missing"])
-        text = f"recovery with the tree of {seen['node_name']} at revision {revision}"
+        text = f"recovery with the files of {seen['node_name']} at revision {revision}"
         text += f" (damaged: {seen['loss']})" if seen["loss"] else ""
         text = clean(f"{who}: started a {text}; abandoned nodes: {gone or 'none'}", MAX_TEXT)
         self._write_log(text, _TAG, who.partition(" ")[0], _WARNING, pid)
@@ -277,9 +277,9 @@ class ManualRecovery:
         if not await wait_until_async(
             lambda: not replica.write_refusal() and not replica.survey().needed, _LEADS, _POLL
         ):
-            text = "the tree of this node has been chosen but does not accept writes yet"
+            text = "this node's copy of /etc/pve has been chosen but does not accept writes yet"
             raise OutcomeUnknown(f"{text}: run `clusterctl status`")
-        done.append({"what": "store", "text": f"the tree of this node is authoritative (era {replica.log.era})"})
+        done.append({"what": "store", "text": f"this node's copy of /etc/pve is authoritative (era {replica.log.era})"})
         await wait_until_async(lambda: set(self._members) <= replica.status().voter_set.keys(), _OPENS, _POLL)
 
     async def _inform_arbiter(self) -> RecoveryClaim | None:

@@ -57,7 +57,7 @@ class TreeHistory:
         while not (shown := [one for one in found if may_touch(one.path)]) and more:
             found, more = await self._recorded.at(path, revision, entries, found[-1].path)
         if not shown and not after:
-            raise Denied(f"{path}: was elsewhere at revision {revision}, where only administrators may read it")
+            raise Denied(f"{path}: at revision {revision}, it was at another path, which only administrators may read")
         return {
             "revision": revision,
             "after": shown[-1].path if more else None,  # a path that the client may see

@@ -355,7 +355,7 @@ def test_node_without_any_generation_recovers_to_an_empty_tree() -> None:
     with ended_cluster("alone", clean=True, compacted=False) as scene:
         shutil.rmtree(scene.find(1, "tree.db").parent)
         scene.start()
-        assert "the tree will be empty" in scene.recover()
+        assert "no file is readable" in scene.recover()
         scene.write("after")
 
 
@@ -368,5 +368,5 @@ def test_recovery_says_that_no_file_is_left_if_the_log_had_them_all() -> None:
         scene.end(clean=False)
         DAMAGES["empty"](scene.find(1, "log/-1"))
         scene.start()
-        assert "the tree will be empty" in scene.recover()
+        assert "no file is readable" in scene.recover()
         scene.end(clean=False)

@@ -42,8 +42,8 @@ def test_different_tree_is_resynced() -> None:
     assert len(digests(cluster)) == 1
     assert cluster.replica(2).state._tree.get("spoilt") is None
     assert cluster.replica(2).state._tree.get("after") is not None
-    assert any("its tree differs" in line for line in logs[2].lines)
-    assert any("the tree on node 2 differs" in line for line in logs[3].lines)
+    assert any("at the same log index" in line for line in logs[2].lines)
+    assert any("on node 2 differs" in line for line in logs[3].lines)
 
 
 def test_comparing_node_can_be_the_different_one() -> None:

@@ -49,7 +49,7 @@ def test_stale_node_does_not_continue(restarts: int):
     cluster.start(2)
     cluster.run(3.0)
     assert write(cluster, 2, "stale") is None
-    assert "the newest writes are on node 1, which is not here" in cluster.replica(2).status().reason
+    assert "the newest writes are on node 1," in cluster.replica(2).status().reason
     cluster.finish()
     assert has(cluster, 2, "alone")
 

@@ -42,9 +42,9 @@ def test_the_log_is_a_file_without_systemd(monkeypatch: pytest.MonkeyPatch, syst
 @pytest.mark.parametrize(
     "members, quorate, removed, hint",
     [
-        ([1], False, None, "bring back n2 and n3, or if they are lost for good, run `clusterctl recover`"),
+        ([1], False, None, "bring back n2 and n3, or if they are permanently lost, run `clusterctl recover`"),
         ([1, 2, 3], False, None, "run `clusterctl status` to see why"),
-        ([1, 2], True, None, "the node has its quorum again, so try again"),
+        ([1, 2], True, None, "the node has quorum again, so try again"),
         ([1], False, {"by": "n2"}, "this node was removed from the cluster, so run the command on a member"),
     ],
 )
@@ -68,7 +68,7 @@ def test_a_hint_about_an_earlier_attempt_is_not_replaced(kind: type[ClientError]
     "why, hint",
     [
         ("disk_failed", "free some space on this node, or repair the disk; `clusterctl status` shows more"),
-        ("disk_recovering", "this node returns within a minute, so try again"),
+        ("disk_recovering", "this node rejoins the cluster within a minute, so try again"),
     ],
 )
 def test_a_node_that_gives_way_does_not_miss_the_others(why: Any, hint: str):

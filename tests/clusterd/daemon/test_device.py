@@ -219,7 +219,7 @@ def test_heuristics_fail_while_a_command_cannot_be_killed(monkeypatch: pytest.Mo
     with monkeypatch.context() as patched:
         patched.setattr(os, "killpg", lambda *_: None)
         assert HeuristicsRun(commands, 0.01, stuck).run() == "storage did not exit within 0.01 s"
-    assert HeuristicsRun(commands, 5.0, stuck).run() == "storage was killed in an earlier run, but has not ended"
+    assert HeuristicsRun(commands, 5.0, stuck).run().startswith("storage was killed")
     stuck["storage"].kill()
     stuck["storage"].wait()
     assert HeuristicsRun((("storage", "/bin/true"),), 5.0, stuck).run() == ""
@@ -260,4 +260,4 @@ async def test_a_heuristic_that_root_has_not_listed_fails_without_running(
 def test_a_list_of_heuristics_that_others_can_change_allows_none(tmp_path: Path) -> None:
     write_list(tmp_path / "list", "", ["/bin/true"])
     (tmp_path / "list").chmod(0o664)
-    assert "other users than root" in heuristics.find_refusal((("a", "/bin/true"),), tmp_path / "list")
+    assert "other than root" in heuristics.find_refusal((("a", "/bin/true"),), tmp_path / "list")

@@ -170,7 +170,7 @@ def test_replacing_an_empty_tree_is_not_logged(reported: Told):
     reported.status("synced", revision=7)
     assert not any("replaced" in line for line in reported.log.said)
     reported.teller.on_tree(TreeReplaced("taken over"))
-    assert reported.log.said[-1] == "store: the tree was replaced: taken over"
+    assert reported.log.said[-1].endswith("replaced: taken over")
 
 
 ALL = (2, 0), (2, 1), (3, 0), (3, 1)

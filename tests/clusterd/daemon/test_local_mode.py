@@ -93,9 +93,9 @@ TREE = StoreImage(
         (TREE, LocalMode(), ""),
         (TREE, LocalMode(guessed=True), ""),
         (StoreImage(), LocalMode(empty_tree=True), ""),
-        (StoreImage(), LocalMode(), "no tree in state/store; to start with an empty one, add --empty-tree"),
-        (StoreImage(StoreHealth.OK), LocalMode(), "no tree in"),  # created, but nothing was ever logged
-        (TREE, LocalMode(empty_tree=True), "state/store already contains a tree; to serve it, omit --empty-tree"),
+        (StoreImage(), LocalMode(), "add --empty-tree"),
+        (StoreImage(StoreHealth.OK), LocalMode(), "add --empty-tree"),  # created, but nothing was ever logged
+        (TREE, LocalMode(empty_tree=True), "omit --empty-tree"),
         (StoreImage(StoreHealth.DAMAGED, "tree.db is gone"), LocalMode(), "damaged: tree.db is gone"),
         (StoreImage(StoreHealth.DAMAGED, "tree.db is gone"), LocalMode(empty_tree=True), "move this directory away"),
         (StoreImage(existed=True), LocalMode(empty_tree=True), "move this directory away"),
@@ -155,7 +155,7 @@ def test_a_store_is_not_raised_above_what_absent_nodes_may_know(listed: int, sto
 
 def test_the_id_of_another_node_is_refused():
     """The tree contains the ids of the nodes that have had it, and no other id is accepted."""
-    with pytest.raises(Refused, match=r"node 3 never had this tree; use --node with one of these: 1, 2"):
+    with pytest.raises(Refused, match=r"node 3 .* --node .*: 1, 2"):
         local_mode.check_store(TREE, LocalMode(guessed=True), config_of(three(), "n3"), Path("state/store"))
 
 

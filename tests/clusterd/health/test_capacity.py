@@ -10,8 +10,8 @@ from clusterd.health.capacity import capacity_problem, find_largest, find_shorta
     ("size", "entries", "severity", "text"),
     [
         (115 * MIB, 235_000, None, ""),
-        (116 * MIB, 10, "warning", "the cluster's files use 116.0 MiB of 128.0 MiB; apps has the most"),
-        (127 * MIB + 1, 10, "error", "the cluster's files are full, so writes fail: 127.0 MiB of 128.0 MiB"),
+        (116 * MIB, 10, "warning", "/etc/pve is almost full: 116.0 MiB of 128.0 MiB; the largest directory is apps"),
+        (127 * MIB + 1, 10, "error", "/etc/pve is full, so writes fail: 127.0 MiB of 128.0 MiB"),
         (0, 240_000, "warning", "240,000 of 262,144 entries"),
         (120 * MIB, 262_144, "error", "262,144 of 262,144 entries"),
     ],

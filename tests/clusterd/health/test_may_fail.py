@@ -129,7 +129,7 @@ def test_an_arbiter_that_cannot_write_is_of_no_use() -> None:
     cluster.arbiter_disk_error = "Read-only file system"
     cluster.run(31.0)
     status = status_of(cluster)
-    assert status["verdict"] == "Quorate: 2 of 2 nodes. None of them may fail: the arbiter cannot write."
+    assert status["verdict"] == "Quorate: 2 of 2 nodes. None of them may fail: the arbiter cannot write to its disk."
     assert status["may_fail"] == {"nodes": [], "arbiter": True, "sites": []}
 
 
@@ -162,7 +162,11 @@ def test_the_arbiter_is_useless_until_all_nodes_support_it() -> None:
     for host in cluster.hosts.values():
         host.node.replica._wanted_level = host.node.replica._session.wanted_level = 1
     cluster.run(3.0)
-    assert outlook(cluster) == ("None of them may fail: the files do not use the arbiter yet.", [], True)
+    assert outlook(cluster) == (
+        "None of them may fail: the cluster file system does not use the arbiter yet.",
+        [],
+        True,
+    )
 
 
 @pytest.mark.full

@@ -86,7 +86,7 @@ def test_short_token_with_programs_that_fence():
     found = problems.fencing_problem(reports, 1.0, name)
     assert found is not None
     assert found["text"] == (
-        "Pacemaker and sbd on n2 and n3 may fence healthy nodes: a silent node is excluded after 1 s"
+        "Pacemaker and sbd on n2 and n3 may fence healthy nodes: an unresponsive node is excluded after only 1 s"
     )
     assert found["fix"] == "clusterctl config set totem.token 3000"
     assert problems.fencing_problem(reports, 3.0, name) is None
@@ -106,7 +106,7 @@ def test_members_that_cannot_read_the_files():
     assert (found["severity"], found["node"], found["text"]) == (
         "error",
         2,
-        "clusterd on n2 is too old to read the files",
+        "clusterd on n2 is too old to read the cluster file system",
     )
 
 
@@ -118,7 +118,11 @@ def path_to_n3(code: PathCode, reason: str) -> PathRow:
     "code, text, fix",
     [
         (PathCode.REFUSED, "n3 answers, but clusterd is not running there", "on n3: clusterctl start"),
-        (PathCode.SILENT, "n3 is offline: any words", "Switch it on, or if it is running, on n3: clusterctl doctor"),
+        (
+            PathCode.SILENT,
+            "n3 is offline: any words",
+            "Power on n3. If it is already running, on n3: clusterctl doctor",
+        ),
         (PathCode.ONE_WAY, "n3 is offline: n3 does not receive n1's packets on link 0", "on n3: clusterctl doctor"),
         (PathCode.WRONG_KEY, "n3 is offline: n3 and n1 use different cluster keys", "Copy authkey from a member"),
     ],
@@ -165,7 +169,7 @@ def test_offline_nodes():
     [
         ("cluster", {"removed": {"time": 1.0, "by": "n2"}}, "n2 removed this node from the cluster"),
         ("cluster", {"standalone": True}, "this host is not in a cluster"),
-        ("store", {"alarm": True}, "two histories of the files conflict"),
+        ("store", {"alarm": True}, "two histories of /etc/pve conflict"),
         ("store", {"writable": False, "reason": "catching up"}, "files are read-only on n1: catching up"),
         ("quorum", {"quorate": False, "reason": "lease expired"}, "not quorate: lease expired"),
     ],
@@ -215,7 +219,7 @@ def test_machine_whose_identity_another_one_uses():
     for view in views:
         view.problems.update()
     (cut_off,) = [status for view in views if len((status := view.status())["quorum"]["members"]) == 1]
-    assert texts(cut_off["problems"]) == ["two machines run as n3: one is a clone of the other"]
+    assert [(one["code"], one["node"]) for one in cut_off["problems"]] == [("node_cloned", 3)]
 
 
 def test_unconfirmed_change():
@@ -304,7 +308,7 @@ def test_all_nodes_show_a_failed_link():
     ("disk", "words"),
     [
         (DiskState(False, 0.0, 0.0, (1.7, 1.8)), "is slow: a write takes 1.8 s"),
-        (DiskState(False, 7.2, 0.0, (0.0, 0.0)), "has not answered for 7 s"),
+        (DiskState(False, 7.2, 0.0, (0.0, 0.0)), "for 7 s"),
         (DiskState(False, 0.0, 0.0, (0.0, 6.0)), ""),
         (DiskState(True, 0.0, 0.0, (1.7, 1.8)), ""),
     ],

@@ -36,7 +36,7 @@ def test_sleeping_nodes_are_no_problem_but_the_copies_are_counted() -> None:
     status = status_without(2, 3, sleeping=(2, 3))
     assert [node["mode"] for node in status["nodes"]] == ["active", "sleeping", "sleeping"]
     assert (status["problems"], status["may_fail"]["nodes"], missing_nodes(status)) == ([], [], [])
-    assert status["verdict"].endswith("No node may fail. n2 and n3 sleep; one copy of the files remains.")
+    assert status["verdict"].endswith("No node may fail. n2 and n3 are asleep; one copy of the files remains.")
     notes = QuorumReport(status, QuorumOptions(votes={1: 1, 2: 0, 3: 0})).notes()
     assert notes == ["sleeping nodes have no vote until they wake: n2 and n3"]
 
@@ -44,7 +44,7 @@ def test_sleeping_nodes_are_no_problem_but_the_copies_are_counted() -> None:
 def test_only_the_node_that_stayed_is_missed() -> None:
     status = status_without(1, 3, sleeping=(2, 3), at=2)
     assert [(one["code"], one["node"]) for one in status["problems"]] == [("node_offline", 1)]
-    assert status["verdict"] == "Not quorate: 0 of 1 votes, 1 needed. n1 must return. n3 sleeps."
+    assert status["verdict"] == "Not quorate: 0 of 1 votes, 1 needed. n1 must return. n3 is asleep."
     assert regain_quorum(status).startswith("bring back n1, or")
 
 

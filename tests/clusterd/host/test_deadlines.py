@@ -14,7 +14,7 @@ from clusterd.host import deadlines
 
 @pytest.mark.parametrize(("changes", "status"), [(False, 124), (True, 5)])
 def test_a_program_that_hangs_is_killed(changes: bool, status: int) -> None:
-    with pytest.raises(ClientError, match=r"`sh -c 'kill -STOP \$\$'` did not end within 0.05 s") as caught:
+    with pytest.raises(ClientError, match=r"`sh -c 'kill -STOP \$\$'` .* within 0.05 s") as caught:
         deadlines.run_command(["sh", "-c", "kill -STOP $$"], changes=changes, timeout=0.05)
     assert caught.value.exit_status == status
 

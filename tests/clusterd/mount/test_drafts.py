@@ -324,7 +324,7 @@ def test_an_unknown_outcome_ends_the_draft(store: Store, renamed: bool) -> None:
     mount.wait()
     assert ([end.errno for end in ends], mount.held) == ([errno.EIO], [])
     assert mount.log == [
-        f"{DRAFT}: temporary file may be lost: the cluster did not answer",
+        f"{DRAFT}: temporary file may be lost: the cluster did not respond",
         f"{DRAFT}: write not saved: Input/output error",
     ]
 

@@ -67,7 +67,7 @@ def test_each_call_reports_what_the_daemon_client_knows(mount: Mount, name: str,
     ("number", "line"),
     [
         (errno.EROFS, "file: write not saved: Read-only file system"),
-        (errno.ETIMEDOUT, "file: write may not have been saved: the cluster did not answer"),
+        (errno.ETIMEDOUT, "file: write may not have been saved: the cluster did not respond"),
     ],
 )
 def test_a_failed_write_is_logged_once(mount: Mount, number: int, line: str) -> None:

@@ -248,8 +248,8 @@ def test_different_texts_with_one_version_are_logged():
     give_quorum(ring, 2, 3)
     synchronize(ring)
     assert [line.removesuffix(" {}") for line in log.lines] == [
-        "config: version 5 differs between n1, n2, n3: to give all of them the same text, "
-        "make a change with `clusterctl config edit` on a node whose text is right"
+        "config: version 5 differs between n1, n2, n3: to give all of them the same configuration, "
+        "make a change with `clusterctl config edit` on a node whose configuration is correct"
     ]
 
 

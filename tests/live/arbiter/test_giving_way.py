@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from clusterd.admin.processes.service import find_stuck_daemon
+from quorum.reasons import GIVING_WAY
 from tests.clusterd.qnetd.conftest import arbiter
 from tests.harness.cluster import Cluster
 from tests.harness.waiting import wait_until
@@ -85,9 +86,7 @@ def writes_again(cluster: Cluster) -> None:
 
         wait_until(lambda: ("node_gives_way", 1) in problems(), "the explanation")
         assert "node_offline" not in dict(problems())
-    assert (
-        cluster.status(1)["verdict"] == "Not quorate: this node gives way to the others, because its disk has failed."
-    )
+    assert cluster.status(1)["verdict"] == f"Not quorate: {GIVING_WAY}."
 
 
 @pytest.mark.parametrize("trouble", [pytest.param(full, marks=pytest.mark.system), frozen])

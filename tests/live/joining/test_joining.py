@@ -40,7 +40,7 @@ def test_r055_a_host_does_not_join_with_a_number_that_is_in_use(two: list[Namesp
     one, two_ = two
     one.run_line("echo 'name: other' > /etc/pve/qemu-server/100.conf")
     code, screen = two_.run_interactively(f"pvecm add {one.address()}", KNOWN)
-    assert (code, "guest 100 of two has the same number" in screen) == (1, True), screen
+    assert (code, "clusterctl guest renumber 100" in screen) == (1, True), screen
     assert two_.run_line("cat /etc/pve/storage.cfg /etc/pve/qemu-server/100.conf").stdout == "dir: own\nname: guest\n"
     assert member_names(one) == ["one"]
 

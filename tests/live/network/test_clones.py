@@ -17,7 +17,7 @@ pytestmark = [
     pytest.mark.full,
     pytest.mark.needs("root"),
 ]
-TEXT = "two machines run as n3: one is a clone of the other"
+TEXT = "two machines are running as node n3: one is a clone of the other"
 
 
 def test_the_machine_that_is_cut_off_names_the_clone(tmp_path: Path) -> None:

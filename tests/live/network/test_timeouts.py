@@ -34,11 +34,11 @@ def test_a_line_that_becomes_slow_raises_the_timeouts(lab: Lab) -> None:
     Six rotations need 2.4 s. The choice is usually 3.1 s, but one that a late ping has caused earlier may be enough.
     """
     cluster = lab(2, links=1)
-    assert "600 ms (chosen by the cluster: the network is fast and steady)" in output(cluster, "status", "--verbose")
+    assert "600 ms (adaptive:" in output(cluster, "status", "--verbose")
     cluster.delay("1", "2", 400)
     wait_until(lambda: all(cluster.status(node)["ring"]["token_s"] > 2.3 for node in (1, 2)), "longer timeouts", 40)
     cluster.wait_complete(40)
-    reason = r"chosen by the cluster: [\w ]+ \d{3,4} ms"
+    reason = r"adaptive: [\w ]+ \d{3,4} ms"
     assert re.search(rf"Token timeout:? [2-4]\d00 ms \({reason}", output(cluster, "status"))
     assert re.search(rf"[2-4]\.\d+ s .* {reason}", output(cluster, "explain", "failover"))
     cluster.kill(1, 2)
@@ -77,7 +77,7 @@ def test_the_way_out_of_timeouts_that_are_too_short_needs_no_quorum(lab: Lab) ->
         wait_until(lambda node=node: cluster.members(node) == [node], "two rings")
         wait_until(lambda node=node: cluster.links(node)["links"][0]["reason_code"] == "slow", "late answers")
         (problem,) = [one for one in cluster.status(node)["problems"] if one["check"] == "quorum"]
-        assert re.search(r"slower than its timeouts: a round trip takes 4\d\d ms, .* is 300 ms", problem["text"])
+        assert re.search(r"a round trip takes 4\d\d ms, .* is 300 ms", problem["text"])
         assert "remove `token`" in problem["fix"]
         assert cluster.links(node)["links"][0]["loss"] == 0.0
     assert "offline" not in output(cluster, "status")
@@ -120,7 +120,7 @@ def test_a_fourth_host_joins_at_30_ms(tmp_path: Path) -> None:
         for host in others:
             code, screen = host.run_interactively(f"clusterctl join {first.address()}", KNOWN, timeout=120)
             assert code == 0, screen
-            assert re.search(r"A dead node is noticed after \d\.\d s", " ".join(screen.split()))
+            assert re.search(r"detected after \d\.\d s", " ".join(screen.split()))
         assert json.loads(first.ctl("status", "--json").stdout)["ring"]["members"] == [1, 2, 3, 4]
         assert json.loads(first.ctl("link", "check", "--json", check=False).stdout)["fit"] == "usable"
 

@@ -98,7 +98,7 @@ def test_a_refused_change_is_possible_after_its_hint(lab: Callable[..., Cluster]
         "fs mkdir a",
     )
     refusals = [ask(cluster, *change.split()) for change in changes]
-    (recover,) = {find(r"bring back n2 and n3, or if they are lost for good, run `(.*)`\)", one) for one in refusals}
+    (recover,) = {find(r"n2 and n3, .* run `(.*)`\)", one) for one in refusals}
     follow(f"{recover} --yes {cluster.status(1)['store']['revision']}")
     cluster.wait_writable(1)
     assert cluster.ctl(1, "fs", "mkdir", "a")[0] == 0

@@ -146,7 +146,7 @@ def test_recover_makes_the_survivors_the_cluster(lab: Lab) -> None:
         status = cluster.status(node)
         assert [listed["id"] for listed in status["nodes"]] == [1, 2]
         assert (status["store"]["kind"], status["store"]["writable"]) == ("majority", True)
-    assert "recovery with the tree of n2" in cluster.ctl(1, "log", "--kind", "admin")[1]["entries"][0]["text"]
+    assert "recovery with the files of n2" in cluster.ctl(1, "log", "--kind", "admin")[1]["entries"][0]["text"]
     assert cluster.ctl(1, "recover", "--dry-run")[1]["needed"] is False
     run_promptly(cluster, "fs", "put", "after", stdin=b"two")
     cluster.start(3)
@@ -194,7 +194,7 @@ def test_recover_can_choose_the_last_good_copy(lab: Lab) -> None:
     assert (seen["gone"], seen["may_be_lost"]) == ([2, 3, 4, 5], True)
     answer = recover(cluster, 1)
     assert [done["text"] for done in answer["done"]] == [  # type: ignore[attr-defined]
-        "the tree of this node is authoritative (era 1)",
+        "this node's copy of /etc/pve is authoritative (era 1)",
         "n4 removed from the configuration",
         "n5 removed from the configuration",
     ]

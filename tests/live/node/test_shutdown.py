@@ -60,5 +60,5 @@ def test_a_removed_node_stops_no_node_that_knows_of_its_removal(lab: Callable[..
 
     with cluster.client(4) as client:
         client.put("after", b"x")
-    assert cluster.log(4).count("shutdown: called off") == 1
+    assert cluster.log(4).count("shutdown: cancelled") == 1
     assert not any("shutdown:" in cluster.log(node) for node in (1, 2, 3))

@@ -202,7 +202,7 @@ def test_a_node_whose_whole_store_is_gone_does_not_begin_an_empty_one(lab: Lab) 
         cluster.start(1)
         wait_until(lambda: (now := cluster.status(1))["store"]["writable"] or fixes(now), "started")
         assert fixes(cluster.status(1)) == ["on n1: clusterctl recover"]
-    assert "the tree will be empty" in cluster.ctl(1, "recover", "--yes", "0")[1]["loss"]
+    assert "no file is readable" in cluster.ctl(1, "recover", "--yes", "0")[1]["loss"]
     cluster.wait_writable(1)
 
 

@@ -17,7 +17,7 @@ def test_a_full_tree_is_reported_until_files_are_deleted(lab: Lab) -> None:
     cluster = lab(1)
 
     def problems() -> list[tuple[str, bool]]:
-        return [(one["code"], "apps/logs has the most" in one["text"]) for one in cluster.status(1)["problems"]]
+        return [(one["code"], one["fix"].endswith(" apps/logs")) for one in cluster.status(1)["problems"]]
 
     assert not problems()
     with cluster.client(1, 30.0) as client:

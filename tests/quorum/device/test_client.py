@@ -280,7 +280,7 @@ def test_an_endless_message_ends_the_connection() -> None:
         assert world.client.status().state == "connected"
         world.client.receive(flood, world.now)
     world.client.receive(flood, world.now)
-    assert world.client.status().reason == "it sends too much"
+    assert world.client.status().reason == "it sends too much data"
     world.run(12.0)
     assert world.client.status().state == "connected"
 

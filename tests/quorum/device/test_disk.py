@@ -46,7 +46,8 @@ def test_all_nodes_learn_of_a_failed_disk_and_its_recovery(error: str | None, ha
     desk.pass_time(PROBE_AGAIN, *nodes)
     assert [known_to(node).can_write for node in nodes] == [True] * 2
     assert [line for line in log.lines if "disk" in line] == [
-        f"arbiter: cannot write to the disk, so no half of a cluster gets the vote: {shown}",
+        "arbiter: cannot write to the disk, so a partition with only half of a cluster's nodes cannot get the vote: "
+        f"{shown}",
         "arbiter: the disk works again",
     ]
 

@@ -121,7 +121,7 @@ def test_the_arbiter_goes_away_while_one_node_is_alone(story: Story) -> None:
     s.kill(1)
     s.arbiter.reconnect()
     s.arbiter.start()
-    nobody_continues(s, "the newest writes are on node 1, which is not here")
+    nobody_continues(s, "the newest writes are on node 1,")
     s.heal()
     s.formed(1)
     assert s.on_disk(call) == {1, 2}

@@ -8,6 +8,7 @@ import pytest
 
 from clusterd.config.sections import HANG_TIMEOUT
 from clusterd.node.give_way import PROBE_INTERVAL, Notice
+from quorum.reasons import GIVING_WAY
 from tests.sim.arbiter.setup import COROSYNC, ArbiterSetup
 from tests.sim.checkers.predictions import WITHIN
 from tests.sim.history import ACKED, Call
@@ -36,7 +37,7 @@ def test_a_full_disk_does_not_stop_two_nodes_with_an_arbiter(story: Story) -> No
     s.fill_disk(1)
     call = writes_again(s, 2)
     assert (s.quorate(), s.held_only_by(2), s.notice(2, 1)) == ({2}, {2}, Notice.DISK_FAILED)
-    assert "gives way" in s.why_read_only(1)
+    assert GIVING_WAY in s.why_read_only(1)
     s.fill_disk(1, full=False)
     s.formed()
     assert (s.on_disk(call), s.notice(2, 1)) == ({1, 2}, None)

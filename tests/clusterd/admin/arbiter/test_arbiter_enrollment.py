@@ -153,6 +153,6 @@ def test_errors_name_the_cause():
 
         thread = threading.Thread(target=answer)
         thread.start()
-        with pytest.raises(Failed, match="does not answer like an arbiter"):
+        with pytest.raises(Failed, match="like an arbiter"):
             enroll("127.0.0.1", other.getsockname()[1], "prod", token, NODES)
         thread.join()

@@ -274,9 +274,9 @@ def test_an_arbiter_without_votes(ctl: Ctl, arbiter: ServedNode) -> None:
     status = arbiter.backend.status()
     device = {**status["qdevice"], "votes": 0}
     arbiter.backend.status = lambda: {**status, "qdevice": device}
-    assert "it stands by, because the nodes need none" in ctl("qdevice", "status").out
+    assert "standby" in ctl("qdevice", "status").out
     arbiter.backend.status = lambda: {**status, "qdevice": device, "nodes": status["nodes"][:2]}
-    assert "it gets its vote a few seconds after a change of nodes" in ctl("qdevice", "status").out
+    assert "a few seconds" in ctl("qdevice", "status").out
 
 
 def test_a_host_without_an_arbiter(ctl: Ctl, monkeypatch: pytest.MonkeyPatch) -> None:

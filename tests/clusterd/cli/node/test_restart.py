@@ -68,7 +68,7 @@ def test_a_node_restarts_only_if_the_others_keep_quorum(
     ("spare", "obstacle", "missing"),
     [
         ([1, 2], "votes", []),
-        ([], "arbiter_disk", ["the arbiter cannot write"]),
+        ([], "arbiter_disk", ["the arbiter cannot write to its disk"]),
         ([2], "arbiter_unreached", ["the arbiter does not vote for n2"]),
         ([], "arbiter_unknown", []),  # an update must go on while the arbiter is older
     ],

@@ -88,4 +88,4 @@ async def test_a_silent_member_is_reported(port: int, monkeypatch: pytest.Monkey
     members.values[2, ANSWER] = json.dumps({"id": ident, "round_trip_s": "fast"}).encode()
     members.checks[1].on_value_changed(ValueChanged(2, ANSWER))
     silent.on_value_changed(ValueChanged(1, ANSWER))
-    assert (await found)[1]["reason"] == "the node has not answered"
+    assert (await found)[1]["reason"] == "the node has not responded"

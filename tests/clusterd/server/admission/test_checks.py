@@ -31,7 +31,7 @@ def test_a_suitable_host_has_no_problems():
     [
         ({"name": "n2"}, "the name n2 belongs to an offline node.*clusterctl node remove n2"),
         ({"name": "n1"}, "the name n1 belongs to an online node"),
-        ({"name": "N1"}, "the name N1 differs from that of the node n1 only in case"),
+        ({"name": "N1"}, "the name N1 differs from the name of the node n1"),
         ({"nodeid": 2}, "node id 2 belongs to n2"),
         ({"links": {0: "10.0.0.2"}}, "10.0.0.2 is already the address of n2 on link 0"),
         ({"links": {}}, "no address for link 0.*--link0 .* own address in the network of n1 .10.0.0.1"),
@@ -84,9 +84,7 @@ def test_a_host_is_told_which_guests_it_takes_over():
     """A new host may have the name of an earlier node, whose guests are still in the cluster's files."""
     problems, warnings = check_host(GOOD, CONFIG, (), "0.1.0", known=(100,))
     assert problems == []
-    assert warnings == [
-        "the cluster's files contain guests of an earlier node hp4 (100), which will belong to this host"
-    ]
+    assert warnings == ["/etc/pve contains guests of an earlier node named hp4 (100), which will belong to this host"]
 
 
 def test_ids_of_removed_nodes_stay_reserved():

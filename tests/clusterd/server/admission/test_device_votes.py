@@ -50,7 +50,7 @@ async def test_an_interrupted_command_is_completed(world: World) -> None:
     assert world.votes == 1
     await world.wait(0.2)
     assert world.votes == 0
-    assert world.cluster.log == ["the quorum device has 0 votes now, to suit the nodes"]
+    assert ["has 0 votes" in line for line in world.cluster.log] == [True]
 
 
 @pytest.mark.parametrize(

@@ -299,7 +299,7 @@ async def test_a_refused_node_is_a_problem_for_a_while(monkeypatch: pytest.Monke
     with pytest.raises(ConfigRefused):
         await socket.put(CONFIGURATION, SECOND.replace(b"nodelist {\n", node))
     (problem,) = socket.views.problems.update().problems
-    assert problem["text"] == "another program tried to add n4, which only clusterctl can do"
+    assert problem["code"] == "foreign_join" and "n4" in problem["text"]
     assert problem["fix"] == "on n4: clusterctl join 10.0.0.2"
     memory.run(1.0)
     assert not socket.views.problems.update().problems

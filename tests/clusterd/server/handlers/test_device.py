@@ -62,7 +62,7 @@ def test_failed_heuristics_are_a_problem() -> None:
         client.on_heuristics(passed, cluster.now)
         views.problems.update()
         found = [one["text"] for one in views.status()["problems"]]
-        assert sum("n1 failed the last heuristics" in text for text in found) == count
+        assert sum("n1 failed its last heuristics" in text for text in found) == count
 
 
 def test_the_vote_without_a_connection() -> None:

@@ -138,7 +138,7 @@ PARTS = [{"op": "put", "path": "a"}, {"op": "mv", "path": "a", "to": "priv/web/u
             {"ok": {"entries": [{"path": KEY, "type": "file"}]}},
             f"{BY_ANNA}read {KEY} as of revision 1",
         ),
-        (ANNA, "fs_follow", {}, DONE, BY_ANNA + "read the whole tree, with all private files"),
+        (ANNA, "fs_follow", {}, DONE, BY_ANNA + "read all of /etc/pve, including the private files"),
         (MEMBER, "group_send", request_for("stop"), DONE, "uid:1000: requested `stop` for guest 100"),
         (ROOT, "group_send", request_for("stop", "bob"), DONE, "root@pam: requested `stop` for guest 100"),
         (ROOT, "group_send", request_for("receive-copy"), DONE, None),

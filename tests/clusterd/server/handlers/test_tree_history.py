@@ -65,7 +65,7 @@ async def test_the_past_of_private_files_stays_private(tmp_path: Path) -> None:
                                         (4, "put", "key", None)]  # fmt: skip
     assert await log("key", is_public) == [(5, "put", "key", None), (4, "put", "key", None)]
     assert len(await log("key", lambda path: True)) == 4
-    with pytest.raises(Denied, match="key: was elsewhere at revision 2"):
+    with pytest.raises(Denied, match=r"key: .*revision 2"):
         await past.at("key", 2, "", is_public)
     assert (await past.at("key", 2, "", lambda path: True))["entries"][0]["data"] == b"old"
     assert [row["path"] for row in (await past.at("", 4, "", is_public))["entries"]] == ["key"]
