@@ -53,7 +53,7 @@ CODES: list[tuple[type[BaseException], str, str]] = [
     (cfs.NoSpace, "LIMIT", _UNCHANGED),
     (cfs.StagingGone, "FAILED", "nothing was changed; retry with a new operation id"),
     (cfs.DiskFailed, "LIMIT", "nothing was changed; run `clusterctl status` to see which disks failed"),
-    (cfs.Compacted, "FAILED", "read the tree again, then watch from its revision"),
+    (cfs.Compacted, "FAILED", "read the files again, then watch from its revision"),
     (ConfigRefused, "CONFIG", _UNCHANGED),
     (QueueFull, "LIMIT", "nothing was changed; try again later"),
     (TooLarge, "LIMIT", _UNCHANGED),

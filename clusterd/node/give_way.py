@@ -3,7 +3,7 @@
 In a two-node cluster, both members must store each write. So a running node with a failed disk blocks the other node,
 although a crashed node would not. The node therefore *gives way*: it gives up its quorum and the arbiter's vote, and
 forms a ring of its own. The other nodes see an ordinary node failure, but keep their verdicts (standby.py).
-Giving way requires no disk write. For the rules, see docs/internals/store-protocol.md, "Giving way".
+Giving way requires no disk write. For the rules, see docs/internals/store-protocol.md, "Stepping down".
 
 A node that gives way loses its locks and protected guests. So it gives way only if the other nodes could then write. It
 rejoins before its disk has recovered if they still cannot write, or if the disk would no longer block them. To detect

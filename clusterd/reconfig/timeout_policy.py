@@ -1,4 +1,4 @@
-"""Decides which token timeout the network needs (docs/reference/timing.md, "Chosen timeouts"). Times are in seconds.
+"""Decides which token timeout the network needs (docs/reference/timing.md, "Adaptive timeouts"). Times are in seconds.
 
 Every member applies the same rules to its own measurements:
 

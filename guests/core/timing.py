@@ -9,7 +9,7 @@ Let T be the last time at which the guest's node confirmed that it was part of a
     T + P + 23   the hardware watchdog has reset the host if its systemd or kernel hangs
     T + P + 25   another node may restart the guest
 
-The other nodes can form a majority without a node only after that node's quorum lease has expired. See "A verdict is a
+The other nodes can form a majority without a node only after that node's quorum lease has expired. See "Quorum is a
 lease" in docs/reference/quorum.md. They therefore start counting when they have a majority without the guest's node.
 """
 

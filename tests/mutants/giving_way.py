@@ -1,6 +1,6 @@
 """Mutants of the rules for a node whose disk fails.
 
-See docs/internals/store-protocol.md, "Failed disks" and "Giving way".
+See docs/internals/store-protocol.md, "Failed disks" and "Stepping down".
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Mutants of the rules by which the cluster chooses its timeouts (docs/reference/timing.md, "Chosen timeouts")."""
+"""Mutants of the rules by which the cluster chooses its timeouts (docs/reference/timing.md, "Adaptive timeouts")."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Tracks the quorum verdict that corosync's services report: whether the active ring has enough votes.
 
-clusterd's own clients receive a stricter verdict (docs/reference/quorum.md, "The verdict for corosync's programs").
+clusterd's own clients receive a stricter verdict (docs/reference/quorum.md, "Quorum for corosync's programs").
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tests the rules by which a node proposes timeouts (docs/reference/timing.md, "Chosen timeouts")."""
+"""Tests the rules by which a node proposes timeouts (docs/reference/timing.md, "Adaptive timeouts")."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests a node that is up and cannot write to its disk (docs/internals/store-protocol.md, "Giving way")."""
+"""Tests a node that is up and cannot write to its disk (docs/internals/store-protocol.md, "Stepping down")."""
 
 from __future__ import annotations
 
