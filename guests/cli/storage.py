@@ -19,7 +19,7 @@ _place = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE, 
 
 @command
 def list_storages(ui: Terminal) -> None:
-    """Show the storages, and which of them this host allows."""
+    """Show the storages, and which ones this host allows."""
     with ui.client() as client:
         rows = storage.list_storages(client, is_host=ui.socket() == DEFAULT_SOCKET)
     cells = [("Storage", "Allowed", "Location")]
