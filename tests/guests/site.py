@@ -12,7 +12,7 @@ import re
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, redirect_stdout, suppress
 from pathlib import Path
 from typing import Any
@@ -32,6 +32,7 @@ from tests.harness.processes import ROOT, start_process
 from tests.harness.waiting import wait_until
 
 NODES = (1, 2, 3)
+_STAGED_SERVICE = ("-m", "tests.guests.staged_service")
 _FIRMWARE = re.compile(rb"^\s*$|[a-z\x1b]")  # the messages of SeaBIOS
 needs_qemu = pytest.mark.needs(QEMU, "qemu-img")
 
@@ -253,8 +254,10 @@ class Site:
         for folder in self.paths(node).run.glob("*/"):
             wait_until(lambda name=folder.name: not self.paths(node).process(name), "the end of QEMU")
 
-    def start_services(self, *nodes: int, wait: bool = True, sources: Path = ROOT) -> None:
-        """Start the services that are not running, and wait until they can be called."""
+    def start_services(
+        self, *nodes: int, wait: bool = True, sources: Path = ROOT, program: Sequence[str] = _STAGED_SERVICE
+    ) -> None:
+        """Start the services that are not running, and wait until they can be called. program: Python's arguments."""
         started = [node for node in nodes if node not in self._services]
         for node in started:
             if node not in self._groups:
@@ -263,7 +266,7 @@ class Site:
                 client.set_value(reports.KEY, b"")
             words = ["--socket", self.cluster.lab.socket(node), "--lab", self.folder / f"n{node}"]
             self._services[node] = start_process(
-                [sys.executable, "-m", "tests.guests.staged_service", *map(str, words)],
+                [sys.executable, *program, *map(str, words)],
                 self.folder / f"n{node}/services.log",
                 {"PATH": f"{self.folder}/bin:{os.environ['PATH']}", "PYTHONPATH": str(sources)},
                 cwd=sources,
