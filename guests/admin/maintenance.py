@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 from typing import TypedDict
 
-from clusterd.client import ClientError, Conflict, Failed, UsageError
+from clusterd.client import ClientError, Conflict, Failed
 from clusterd.paths import MAINTENANCE_WINDOW
 from clusterd.text import format_duration, label_list
 from guests.admin.session import Session
@@ -99,8 +99,6 @@ async def _update_guards(session: Session, outcome: str) -> dict[str, str]:
     async def update(name: str) -> str:
         try:
             pending = (await session.ask(name, "update-guard", restart=False))["pending"]
-        except UsageError:
-            return "it runs an older version"
         except ClientError as error:
             return error.message
         if pending:

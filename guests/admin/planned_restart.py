@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from clusterd.client import AsyncClient, Client, ClientError, Conflict, UsageError
-from clusterd.host.deadlines import systemctl
+from clusterd.client import AsyncClient, Client, ClientError, Conflict
 from clusterd.paths import MAINTENANCE_WINDOW
 from clusterd.text import is_asleep, label_list, suggest_waking
 from guests.cluster import tree
@@ -60,17 +59,10 @@ async def _relax_guard(socket: str) -> None:
         if all(one.node != me["id"] for one in (await tree.read_protections(cluster)).values()):
             return
 
-        async def ask() -> dict[str, Any]:
-            async with open_exchange(cluster) as exchange:
-                return await exchange.ask(me, "update-guard", restart=True)
-
         text = f"the HA guests on {me['name']} would not survive a restart now"
         try:
-            try:
-                answer = await ask()
-            except UsageError:  # a service of version 0.3.0; its restart touches no guest
-                systemctl("try-restart", "clusterd-guests.service")
-                answer = await ask()
+            async with open_exchange(cluster) as exchange:
+                answer = await exchange.ask(me, "update-guard", restart=True)
         except ClientError as error:
             raise Conflict(f"{text}: {error.message}; nothing was restarted", _HINT) from None
         if pending := answer["pending"]:

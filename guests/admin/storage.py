@@ -158,7 +158,7 @@ def show_unallowed(text: str, node: str, warn: Callable[[str], None]) -> None:
 def find_links(place: str) -> list[Path]:
     """Return up to five of a storage's directories that are symbolic links.
 
-    Version 0.3 followed such links, but the current version refuses them.
+    Volumes behind such links are refused.
     """
     with suppress(OSError):
         folders = [Path(place, name) for name in ("images", "template", "template/iso")]

@@ -87,8 +87,8 @@ class _Screen:
         self._received = self._shown = 0  # positions in that QEMU's output
 
     def on_attached(self, node: str, fields: dict[str, Any]) -> None:
-        run, start = (node, fields.get("since")), fields.get("start", 0)  # version 0.3.0 sends no fields
-        self._shown = min(self._shown, fields.get("end", 0)) if run == self.run else 0
+        run, start = (node, fields["since"]), fields["start"]
+        self._shown = min(self._shown, fields["end"]) if run == self.run else 0
         self.run, self._received = run, start
 
     def on_output(self, data: bytes) -> None:

@@ -42,17 +42,15 @@ class Candidates(NamedTuple):
         names = {*self.reports, *self.unavailable, *self.silent} - {guest.node}
         if storages.local_volumes(machine.disks):
             names &= self.replica_nodes.get(guest.vmid, set())
-        is_new = machine.has_new_devices or any(volume.base for volume in storages.volumes(machine.disks).values())
-        return {name: self._find_obstacle(name, guest.vmid, is_new) for name in sorted(names)}
+        return {name: self._find_obstacle(name, guest.vmid) for name in sorted(names)}
 
-    def _find_obstacle(self, name: str, vmid: int, is_new: bool) -> str:
+    def _find_obstacle(self, name: str, vmid: int) -> str:
         if name in self.unavailable:
             return "it is offline, in maintenance or asleep"
         report = self.reports.get(name)
         if report is None:
             return "clusterd-guests is not running"
-        is_old = is_new and report.level == 1
-        return report.unable.get(vmid, "its version of clusterd lacks the VM's hardware" if is_old else "")
+        return report.unable.get(vmid, "")
 
 
 async def read_candidates(cluster: AsyncClient) -> Candidates:

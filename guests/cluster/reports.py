@@ -81,7 +81,7 @@ class Report(NamedTuple):
     troubles: list[Trouble]
     refused: tuple[str, ...] = ()
     unable: Mapping[int, str] = MappingProxyType({})
-    level: int = 1
+    level: int = 0
 
     def encode(self) -> bytes:
         troubles = [
@@ -111,21 +111,19 @@ def decode_report(data: bytes) -> Report | None:
             int(found["memory"]),
             {vmid: GuestState(str(one.state), int(one.since), *map(str, one[2:])) for vmid, one in guests.items()},
             {int(vmid): int(time) for vmid, time in found["copies"].items()},
-            [_decode_trouble(Trouble(*fields[:6]), int(found["time"])) for fields in found["troubles"]],
-            tuple(map(str, found.get("refused", ()))),
-            {int(vmid): str(reason) for reason, guests in found.get("unable", {}).items() for vmid in guests},
-            int(found.get("level", 1)),
+            [_decode_trouble(Trouble(*fields[:6])) for fields in found["troubles"]],
+            tuple(map(str, found["refused"])),
+            {int(vmid): str(reason) for reason, guests in found["unable"].items() for vmid in guests},
+            int(found["level"]),
         )
     return None
 
 
-def _decode_trouble(found: Trouble, reported: int) -> Trouble:
-    """Convert the fields of a received problem to their declared types.
-
-    reported: the Unix time to use if `since` is missing, as it is in reports from version 0.3.
-    """
-    since = int(found.since) or reported
-    return Trouble(str(found.severity), str(found.text), str(found.fix), str(found.code), since, int(found.guest))
+def _decode_trouble(found: Trouble) -> Trouble:
+    """Convert the fields of a received problem to their declared types."""
+    return Trouble(
+        str(found.severity), str(found.text), str(found.fix), str(found.code), int(found.since), int(found.guest)
+    )
 
 
 def current_reports(values: Iterable[StatusValue], nodes: Iterable[Node], now: float) -> dict[str, Report]:

@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from clusterd.client import ConfigRefused
 from guests.config import cloud_init
-from guests.config.devices import CARD_KEY, EFI_DISK, TPM_DISK, VOLUME_KEY, Card, Disk, parse_card, parse_disk
+from guests.config.devices import CARD_KEY, EFI_DISK, VOLUME_KEY, Card, Disk, parse_card, parse_disk
 from guests.config.guest_file import DEFAULT_MEMORY, parse_memory, read_keys
 from guests.config.syntax import parse_flag, parse_number, refuse_others, require_match, split_properties
 
@@ -23,7 +23,7 @@ Value = TypeVar("Value")
 LEVEL = 2
 """Counts the changes of the hardware that the same file yields. A guest keeps its level until its next start.
 
-Level 1, of version 0.3, has a plain VGA card, no tablet, no vhost, no firmware on the serial port, and ignores `mtu=1`.
+Version 0.4.0 has level 2, the oldest that is supported.
 """
 DEFAULT_DOWN = 180
 """Seconds that a guest gets to shut down."""
@@ -134,11 +134,6 @@ class Machine:
     startup: Startup
     ignored: tuple[str, ...]
     level: int = LEVEL
-
-    @property
-    def has_new_devices(self) -> bool:
-        """True if version 0.3 would refuse it."""
-        return any((self.firmware, self.seed, self.rng is not None, self.watchdog, self.audio, self.disk(TPM_DISK)))
 
     def disk(self, key: str) -> Disk | None:
         return next((disk for disk in self.disks if disk.key == key), None)

@@ -24,8 +24,7 @@ class Protection(NamedTuple):
     relaxed:  the mark of planned work: the seconds for which that node's guard may ignore a lost majority, or 0.
     revision: that of the file; 0 if it is unknown.
 
-    The file's key `patience` includes `relaxed`, so nodes of version 0.3.0 wait long enough without knowing the mark.
-    If that sum is above MAX_PATIENCE, they do not restart the guest at all.
+    In the file, the value of the key `patience` includes `relaxed`.
     """
 
     patience: int

@@ -66,8 +66,6 @@ class Guard:
                 self._log.warning(
                     f"VM {name}: fenced (killed): no majority for {patience} s; another node may start it"
                 )
-            elif process.is_paused():  # the guard of version 0.3.0, which this one has replaced, paused guests
-                process.send(signal.SIGCONT)
         self._killed = {process for process in self._killed if process.exists()}
         return not self._killed
 

@@ -61,8 +61,7 @@ def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> 
     pairs += [("-device", _disk(machine, disk)) for disk in machine.disks if disk.key not in (EFI_DISK, TPM_DISK)]
     for card in machine.cards:
         tap = given.taps[card.key]
-        # vhost may lack features of virtio that a guest of level 1 already uses, and QEMU would refuse its migration.
-        vhost = "" if tap.vhost is None or machine.level == 1 else f",vhost=on,vhostfd={tap.vhost}"
+        vhost = "" if tap.vhost is None else f",vhost=on,vhostfd={tap.vhost}"
         pairs += [("-netdev", f"tap,id={card.key},fd={tap.descriptor}{vhost}"), ("-device", _card(machine, card, tap))]
     pairs += _extras(machine, given)
     return _flatten([*pairs, *([("-incoming", "defer")] if incoming else [])])
@@ -117,7 +116,7 @@ def _board(machine: Machine) -> Arguments:
     # Omit the description after a migration's last byte. If sending it failed, the source would resume a guest
     # that the target has received completely.
     board = [machine.chipset, "suppress-vmdesc=on", *([] if machine.acpi else ["acpi=off"])]
-    if machine.level > 1 and machine.serial_display:
+    if machine.serial_display:
         board.append("graphics=off")  # SeaBIOS then uses the serial port as its screen and keyboard
     if machine.firmware:
         board += [f"pflash0={FIRMWARE}", f"pflash1={EFI_DISK}", *(["smm=on"] if machine.firmware.has_smm else [])]
@@ -151,15 +150,14 @@ def _board(machine: Machine) -> Arguments:
         yield "-device", "i82801b11-bridge,id=dmi,bus=pcie.0,addr=0x1e"
         yield "-device", "pci-bridge,id=pci.0,bus=dmi,addr=1,chassis_nr=1"
     if machine.display:
-        card = machine.display if machine.level > 1 else "VGA"
-        yield "-device", f"{card},{'bus=pcie.0,addr=1' if _is_q35(machine) else _slot('vga')}"
+        yield "-device", f"{machine.display},{'bus=pcie.0,addr=1' if _is_q35(machine) else _slot('vga')}"
         yield "-vnc", "none"  # it listens nowhere, and gets its clients by `add_client`
     if machine.balloon:
         yield "-device", f"virtio-balloon-pci,{_slot('balloon')},free-page-reporting=on"
 
 
 def _extras(machine: Machine, given: Descriptors) -> Arguments:
-    if machine.tablet and machine.level > 1:
+    if machine.tablet:
         yield "-device", f"qemu-xhci,id=usb,{_slot('usb')}"
         yield "-device", "usb-tablet,bus=usb.0"
     if machine.rng is not None:
@@ -230,7 +228,7 @@ def _disk(machine: Machine, disk: Disk) -> str:
 
 def _card(machine: Machine, card: Card, tap: Tap) -> str:
     words = [CARD_MODELS[card.model], f"netdev={card.key}", f"mac={card.mac}", _slot("net", card.index)]
-    mtu = card.mtu if card.mtu != 1 else tap.mtu if machine.level > 1 else 0
+    mtu = tap.mtu if card.mtu == 1 else card.mtu
     words += [f"host_mtu={mtu}"] if mtu and card.model == "virtio" else []
     return ",".join([*words, *(_boot_index(machine, card.key) or ["romfile="])])
 

@@ -31,10 +31,10 @@ class Instance:
 
     text:        the guest's configuration file at the time QEMU started.
     since:       Unix time at which QEMU started.
-    sizes:       disk key -> size in bytes. Empty if it was started by version 0.3.0.
+    sizes:       disk key -> size in bytes.
     level:       the level of its hardware (guests/config/machine.py).
-    taps:        the key of each network card -> the name of its tap device. Empty if started by version 0.3.0.
-    is_incoming: True if the guest did not boot in this process, or if version 0.3.0 has started it.
+    taps:        the key of each network card -> the name of its tap device.
+    is_incoming: True if the guest did not boot in this process.
     addresses:   those that the guest's agent has last reported.
     key_file:    the file that holds the TLS key during a transfer. Inside its sandbox, QEMU can reach the file's
                  directory only as `key_folder_inside`.
@@ -50,10 +50,10 @@ class Instance:
         launch = read_record(folder / "launch")
         self.text: str = launch["text"]
         self.since: int = launch["since"]
-        self.sizes: dict[str, int] = launch.get("sizes", {})
-        self.level: int = launch.get("level", 1)
-        self.taps: dict[str, str] = launch.get("taps", {})
-        self.is_incoming: bool = launch.get("incoming", True)
+        self.sizes: dict[str, int] = launch["sizes"]
+        self.level: int = launch.get("level", 0)  # a QEMU that only copies disks has none
+        self.taps: dict[str, str] = launch["taps"]
+        self.is_incoming: bool = launch.get("incoming", False)
         self.addresses: list[str] = []
         self.key_file = folder / "keys/keys.psk"
         self.key_folder_inside = f"/proc/self/fd/{launch['keys']}"
@@ -80,7 +80,6 @@ class Instance:
         else:
             for record in ("patience", "relaxed"):
                 (self.folder / record).unlink(missing_ok=True)
-            self.process.send(signal.SIGCONT)  # a signal may have stopped it
 
     @property
     def relaxed_until(self) -> float:
@@ -99,8 +98,9 @@ class Instance:
 
     def amend(self, text: str, sizes: dict[str, int] | None = None) -> None:
         """Record a change that was applied to the running guest: its new configuration, and new sizes of disks."""
-        self.text, self.sizes = text, self.sizes and self.sizes | (sizes or {})
-        changes = {"text": text, **({"sizes": self.sizes} if self.sizes else {})}
+        self.text = text
+        self.sizes = self.sizes | (sizes or {})
+        changes = {"text": text, "sizes": self.sizes}
         write_record(self.folder / "launch", read_record(self.folder / "launch") | changes)
 
     async def read_status(self) -> str:

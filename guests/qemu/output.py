@@ -57,7 +57,7 @@ def _trim(descriptor: int, room: int) -> None:
 def trim_file(path: Path) -> None:
     """Shorten a file that has grown beyond LIMIT.
 
-    This is for files that are written directly: by the service, or by a QEMU that version 0.3.0 started.
+    This is for files to which the service writes directly.
     """
     with suppress(OSError):
         descriptor = os.open(path, os.O_RDWR | os.O_APPEND | os.O_CLOEXEC)

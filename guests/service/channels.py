@@ -1,8 +1,7 @@
 """Opens the TCP connections over which two QEMU processes transfer disks and memory. QEMU is handed the open sockets.
 
 The source node binds its ports first, and lists them in its transfer request (Offer). The target's kernel drops all
-packets from other ports, so no other connection reaches the service or QEMU. A source node that runs version 0.3.0
-lists no ports, only its address.
+packets from other ports, so no other connection reaches the service or QEMU.
 
 Both QEMU processes authenticate and encrypt with TLS. A new key is generated for each transfer, and sent over the
 cluster's encrypted links. The connection for memory starts with a token derived from that key. This prevents other
@@ -90,7 +89,7 @@ def listen(address: str, source: str, source_ports: Collection[int]) -> socket.s
 
     Connections fail within CONNECTION_TIMEOUT if the source node disappears.
 
-    source_ports: the ports that the source node connects from; empty if they are unknown.
+    source_ports: the ports that the source node connects from.
     """
     for port in PORTS:
         listener, endpoint = _new_socket(address, port)

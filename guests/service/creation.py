@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 import uuid
-from dataclasses import dataclass
 
 from clusterd.client import Conflict
 from clusterd.paths import REPLICATION_JOBS
@@ -13,7 +12,7 @@ from guests.cluster import tree
 from guests.cluster.tree import Change, File
 from guests.config import jobs
 from guests.config.devices import VOLUME_KEY
-from guests.config.editing import UNUSED_KEY, describe_new, volume_of
+from guests.config.editing import UNUSED_KEY, volume_of
 from guests.config.guest_file import is_set
 from guests.config.storage import Storages, Volume
 from guests.qemu.paths import remove_record
@@ -25,22 +24,6 @@ from guests.service.power import Answer
 from guests.service.settings import apply_settings
 
 
-@dataclass(frozen=True, slots=True)
-class Order:
-    """The request of version 0.3 to create a guest.
-
-    keys:  settings for the guest's configuration file, such as name and memory.
-    disks: the storage and the size in bytes of each disk. The guest boots from the first one.
-    cdrom: a CD image to boot from as long as the first disk is empty, or "".
-    cards: the properties of each network card, except its model and MAC address.
-    """
-
-    keys: dict[str, str]
-    disks: list[tuple[str, int]]
-    cdrom: str
-    cards: list[str]
-
-
 async def define(
     host: Host, caller: Caller, vmid: int | None, settings: dict[str, str], files: dict[str, int]
 ) -> Answer:
@@ -48,29 +31,12 @@ async def define(
 
     vmid: the guest's number, or None to use the next free number.
     """
-    draft = await _define(host, caller, vmid, settings, files)
-    return {"id": draft.guest.vmid}
-
-
-async def create(host: Host, caller: Caller, vmid: int | None, order: Order) -> Answer:
-    """Create a guest for a command of version 0.3, which needs the paths of the disks to import an image."""
-    disks = [f"{storage}:{size >> 20}M" for storage, size in order.disks]
-    draft = await _define(host, caller, vmid, describe_new(order.keys, disks, order.cdrom, order.cards), {})
-    paths = [str(await asyncio.to_thread(host.volumes.activate, volume)) for volume in draft.created]
-    found = zip(paths, draft.created, strict=True)
-    described = [{"path": path, "format": one.format, "device": one.storage.kind != "dir"} for path, one in found]
-    return {"id": draft.guest.vmid, "disks": described}
-
-
-async def _define(
-    host: Host, caller: Caller, vmid: int | None, settings: dict[str, str], files: dict[str, int]
-) -> drafts.Draft:
     async with drafts.creating(host, caller, vmid, "it is being created") as draft:
         await apply_settings(
             draft, "", {"smbios1": f"uuid={uuid.uuid4()}", "vmgenid": "1", **settings}, files, "create"
         )
         await host.announce(draft.activity, f"was created on {draft.guest.node}")
-    return draft
+    return {"id": draft.guest.vmid}
 
 
 async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answer:

@@ -58,7 +58,7 @@ async def send_changes(
     """
     instance, tracked = sender.instance, tracked_keys(local)
     needed = await estimate(host, local, await read_counts(instance, tracked, bitmap))
-    for key, size in (await read_sizes(instance, local)).items():
+    for key, size in read_sizes(instance, local).items():
         if not await asyncio.to_thread(has_room, host, local[key], needed):
             place = host.volumes.path(host.volumes.scratch(local[key], "delta")).parent
             raise LimitExceeded(f"{place} has no space for {format_size(needed)} of changed blocks")

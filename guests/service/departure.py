@@ -21,14 +21,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, UsageError
-from clusterd.paths import DATACENTER, REPLICATION_JOBS, backup_plan_path
+from clusterd.paths import DATACENTER, REPLICATION_JOBS
 from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.calls import Call, ContactLost
 from guests.cluster.majority import require_majority
 from guests.cluster.tree import Guest
 from guests.config import jobs
-from guests.config.guest_file import is_set, snapshot_names
+from guests.config.guest_file import snapshot_names
 from guests.config.machine import Machine, parse_machine
 from guests.config.options import Route, parse_network, read_route
 from guests.config.storage import Storages, Volume
@@ -116,7 +116,7 @@ async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _
     if target["local"]:
         raise Conflict(f"VM {vmid} is already on {node}")
     require_majority(await host.cluster.status(), "a migration")
-    await tree.require_target(host.cluster, node)  # a target of version 0.3.0 does not check this
+    await tree.require_target(host.cluster, node)
     await tree.require_allowed(host.cluster, vmid, target)
     if instance is not None and not wishes.online:
         raise UsageError(f"VM {vmid} is running", "add --online, or shut it down first")
@@ -213,10 +213,8 @@ async def _read_processor(instance: Instance | None) -> dict[str, object] | None
 
 
 def _require_level(plan: _Plan, instance: Instance | None, answer: Mapping[str, Any]) -> None:
-    """Raise Conflict if the target would build other hardware for a running guest, or would not guard a template."""
-    node, level = plan.target["name"], answer.get("level", 1)
-    if level == 1 and is_set(plan.guest.keys, "template"):
-        raise Conflict(f"{node} has an older version of clusterd, which ignores linked clones", f"update {node} first")
+    """Raise Conflict if the target would build other hardware for a running guest."""
+    node, level = plan.target["name"], answer["level"]
     if instance is not None and level < instance.level:
         hint = f"update {node} first, or shut the VM down"
         raise Conflict(f"{node} has an older version of clusterd, which lacks the VM's hardware", hint)
@@ -272,7 +270,7 @@ class _Departure:
         instance: the QEMU process to copy from, or None if there is nothing to copy.
         """
         plan, ports = self._plan, channels.ports_of(reserved)
-        self._sizes = await read_sizes(instance, plan.local) if instance else {}
+        self._sizes = read_sizes(instance, plan.local) if instance else {}
         known: list[str] = []
         if instance is not None and plan.local:
             if self._guest is None:
@@ -302,9 +300,7 @@ class _Departure:
             with suppress(TimeoutError):
                 ready = await asyncio.wait_for(self._activity.wait_for(target, "ready"), 1.0)
         _require_level(self._plan, self._guest, ready)
-        self._address, vmid = ready["address"], self._plan.guest.vmid
-        if ready.get("level", 1) == 1 and (await tree.read_file(self._host.cluster, backup_plan_path(vmid))).text:
-            ready["warnings"].append(f"until it is updated, it makes no scheduled backups of VM {vmid}")
+        self._address = ready["address"]
         for warning in ready["warnings"]:
             await self._activity.warn(f"{self._plan.target['name']}: {warning}")
         return ready
@@ -315,7 +311,7 @@ class _Departure:
         await channels.install_key(sender.instance, self._key, "client")
         if self._guest is not None:
             await sender.pass_connection("memory", self._address, ready["memory"], self._key)
-        rest = bitmap_name(plan.target["id"], ready["base"]) if ready.get("base") else ""
+        rest = bitmap_name(plan.target["id"], ready["base"]) if ready["base"] else ""
         if plan.local:
             await sender.attach(plan.local, self._address, ready["disks"])
             if not rest:

@@ -47,16 +47,12 @@ async def read_nodes(instance: Instance) -> dict[str, dict[str, Any]]:
     return _Nodes({node["node-name"]: node for node in nodes})
 
 
-async def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:
+def read_sizes(instance: Instance, keys: Collection[str]) -> dict[str, int]:
     """Return each disk's size, as recorded when QEMU started.
 
-    QEMU itself is queried only if no sizes were recorded. A compromised QEMU could report false sizes, and so make the
-    target node create huge disks.
+    QEMU itself is not queried. If compromised, it could report false sizes, and make the target create huge disks.
     """
-    if instance.sizes:
-        return {key: instance.sizes[key] for key in keys}
-    nodes = await read_nodes(instance)  # version 0.3.0 has started it
-    return {key: nodes[key]["image"]["virtual-size"] for key in keys}
+    return {key: instance.sizes[key] for key in keys}
 
 
 async def export_disks(instance: Instance, keys: Collection[str], address: str, offer: Offer) -> int:

@@ -132,7 +132,7 @@ async def _claim(host: Host, activity: Activity, is_next: bool) -> Guest | None:
         await _record(host, vmid, [])
         change.write(guest_path(me, vmid), File(), format_keys(_CLAIM))
         for path, mark in (await tree.read_files(cluster, [place(vmid) for place in tree.MARKS])).items():
-            change.write(path, mark, "")  # left by a guest whose file was removed by hand, or by version 0.3.0
+            change.write(path, mark, "")  # left by a guest whose file was removed by hand
         with suppress(Conflict):  # another guest or another reservation came first
             await change.commit(cluster)
             return await tree.require_guest(cluster, vmid)

@@ -164,7 +164,7 @@ class Inspector:
             with suppress(ClientError, OSError):  # QEMU has ended, or hangs
                 machine = parse_machine(vmid, instance.text)
                 ports = await asyncio.to_thread(read_ports) if ports is None and machine.cards else ports
-                taps = {card: instance.taps.get(card.key, f"tap{vmid}i{card.index}") for card in machine.cards}
+                taps = {card: instance.taps[card.key] for card in machine.cards}
                 own = {card: port for card, name in taps.items() if (port := (ports or {}).get(name))}
                 for card in (card for card, port in own.items() if port.bridge != card.bridge):
                     try:

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from guests.cluster.tree import Guest
+from guests.config.machine import LEVEL
 from guests.config.options import Route
 
 
@@ -19,7 +20,7 @@ class Offer:
     sizes:      disk key -> size in bytes, for each local disk.
     key:        the pre-shared key for TLS.
     identities: disk key -> volume id (`Volumes.identify`), for each local disk.
-    ports:      the source's TCP ports, one for each connection. Empty if the source runs version 0.3.0.
+    ports:      the source's TCP ports, one for each connection.
     known:      the versions of the target's copy since which the source has tracked the changed blocks.
     """
 
@@ -39,12 +40,12 @@ class Processor:
 
     chipset: QEMU's machine type, with its version.
     vendor:  the maker of the host's processors.
-    level:   see guests/config/machine.py. Version 0.3.0 omits it.
+    level:   see guests/config/machine.py.
     """
 
     chipset: str
     vendor: str
-    level: int = 1
+    level: int = LEVEL
 
 
 def processor_vendor() -> str:

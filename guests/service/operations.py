@@ -35,7 +35,6 @@ from guests.service.power import Answer
 
 Operation = Callable[..., Awaitable[Answer]]
 OPERATIONS: dict[str, Operation] = {
-    "create": creation.create,
     "define": creation.define,
     "set": settings.change,
     "resize": resizing.resize,
@@ -66,7 +65,6 @@ OPERATIONS: dict[str, Operation] = {
 }
 """Each function takes the host, the caller and the request's arguments, which are validated against its annotations."""
 _CHANGE_OWNERS = (
-    "create",
     "define",
     "clone",
     "restore",

@@ -105,7 +105,7 @@ async def change_mark(host: Host, vmid: int) -> None:
         if instance is not None:
             instance.set_relaxed(step.before)
         if step.protection is not None:
-            change, path = tree.touch(guest), protection_path(vmid)  # makes pending takeovers of version 0.3.0 fail
+            change, path = tree.touch(guest), protection_path(vmid)  # makes pending takeovers fail
             change.write(path, tree.File("", protection.revision), step.protection.text)
             try:
                 await change.commit(host.cluster)

@@ -86,7 +86,7 @@ async def copy_disks(host: Host, activity: Activity, node: str) -> int:
             raise Conflict(f"VM {vmid} is paused")
         if is_stopped:
             await track_unchanged(host, instance, vmid, local, target["id"])
-        sizes, key = await read_sizes(instance, local), os.urandom(channels.KEY_BYTES)
+        sizes, key = read_sizes(instance, local), os.urandom(channels.KEY_BYTES)
         changes = await changed_blocks.read_changes(instance, local, target["id"])
         known = {generation: await estimate(host, local, counts) for generation, counts in changes.items()}
         for volume in local.values():  # without room for the changes, the whole disks are sent

@@ -17,8 +17,7 @@ _DROP, _KEEP = step(RETURN, 0), step(RETURN, -1)
 def accept_only(listener: socket.socket, address: str, ports: Collection[int]) -> None:
     """Make the kernel drop all packets for a socket, except those sent from `address` and one of `ports`.
 
-    If `ports` is empty, any source port is accepted. The filter is locked, so a process that is handed the socket
-    cannot remove it. Raises OSError on failure.
+    The filter is locked, so a process that is handed the socket cannot remove it. Raises OSError on failure.
     """
     packed = ipaddress.ip_address(address.partition("%")[0]).packed
     start, steps = _IP_HEADER + (12 if len(packed) == 4 else 8), []
@@ -28,7 +27,7 @@ def accept_only(listener: socket.socket, address: str, ports: Collection[int]) -
     for port in ports:
         steps += [step(IF_EQUAL, port, 0, 1), _KEEP]
     try:
-        with program([*steps, _DROP if ports else _KEEP]) as code:
+        with program([*steps, _DROP]) as code:
             listener.setsockopt(socket.SOL_SOCKET, _ATTACH_FILTER, code)
     except PermissionError:
         if os.geteuid() == 0:  # some kernels require CAP_NET_ADMIN, which a user's lab on loopback lacks

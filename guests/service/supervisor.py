@@ -133,7 +133,6 @@ class Supervisor:
         host, cluster = self._host, self._host.cluster
         self._collect_ended()
         for vmid in host.instances:
-            trim_file(host.paths.console(vmid))
             trim_file(host.paths.log(vmid))
         if await self._is_managed_by_proxmox():
             return

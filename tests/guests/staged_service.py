@@ -88,9 +88,10 @@ def limit_speed() -> None:
     Sender.__init__ = limited
 
 
-def hold_back_ports() -> None:
-    ports_of = channels.ports_of
-    channels.ports_of = lambda reserved: [] if (NODE / "hold-ports").exists() else ports_of(reserved)
+def hold_back_filter() -> None:
+    """Let all packets reach the ports of a transfer while the file `hold-filter` exists."""
+    accept_only = channels.accept_only
+    channels.accept_only = lambda *given: None if (NODE / "hold-filter").exists() else accept_only(*given)
 
 
 if __name__ == "__main__":
@@ -100,7 +101,7 @@ if __name__ == "__main__":
     hold(departure._Departure, "_release_memory", before="switch")
     hold(arrival, "commit", before="commit", after="committed")
     hold_finish()
-    hold_back_ports()
+    hold_back_filter()
     keep_consoles()
     limit_speed()
     timing.MARGIN, duties.TURN, duties.MISSING_FILE_TIMEOUT = 1.5, 1.0, 1.5

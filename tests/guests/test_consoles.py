@@ -176,7 +176,6 @@ def test_an_endless_request_is_refused(service: Service) -> None:
 
 
 def test_a_qemu_without_a_screen_is_not_given_the_connection(service: Service) -> None:
-    """Version 0.3.0 starts every QEMU so."""
     service.servers = []
     error = service.ask()["error"]
     assert error["code"] == "CONFLICT" and "`vga`" in error["hint"]

@@ -6,7 +6,6 @@ import calendar
 import json
 import time
 from collections.abc import Iterator
-from dataclasses import replace
 
 import pytest
 
@@ -73,10 +72,10 @@ def test_keys_for_cloud_init_without_its_drive_are_reported() -> None:
     assert parse_machine(100, "ciuser: anna\n").ignored == ("ciuser",)
 
 
-def arguments(text: str, level: int = 2, vhost: int | None = None) -> str:
+def arguments(text: str, vhost: int | None = None) -> str:
     sockets = dict.fromkeys(("monitor", "power", "serial0"), 5)
     given = Descriptors(sockets, {"scsi0": Image((7, 8), "raw", False, True)}, {"net0": Tap("tap", 9, 9000, vhost)})
-    return " ".join(guest_arguments(replace(parse_machine(100, text), level=level), given, incoming=True))
+    return " ".join(guest_arguments(parse_machine(100, text), given, incoming=True))
 
 
 @pytest.mark.parametrize(
@@ -88,14 +87,14 @@ def arguments(text: str, level: int = 2, vhost: int | None = None) -> str:
         ("net0: virtio=02:00:00:00:00:01,bridge=vmbr0,mtu=1", "host_mtu=9000"),
     ],
 )
-def test_a_guest_that_version_0_3_has_started_keeps_its_hardware(text: str, word: str) -> None:
-    assert word in arguments(text) and word not in arguments(text, level=1)
+def test_a_setting_reaches_the_command_line(text: str, word: str) -> None:
+    assert word in arguments(text)
 
 
-def test_the_kernel_moves_the_packets_unless_version_0_3_has_started_the_guest() -> None:
+def test_the_kernel_moves_the_packets_if_it_has_vhost() -> None:
     card = "net0: virtio=02:00:00:00:00:01,bridge=a"
     assert "tap,id=net0,fd=9,vhost=on,vhostfd=10" in arguments(card, vhost=10)
-    assert "vhost" not in arguments(card, level=1, vhost=10)
+    assert "vhost" not in arguments(card)
 
 
 @pytest.mark.parametrize(("every", "later", "due"), [(DAY, -1, -DAY), (DAY, 3600, 0), (7 * DAY, 6 * DAY, 0)])

@@ -46,7 +46,8 @@ from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 
 RECORDING = Path(__file__).with_name("formats.txt")
-RECORDED = set(RECORDING.read_text().splitlines())
+RETIRED = "parameter create "  # version 0.4.0 accepts this operation, but never calls it
+RECORDED = {line for line in RECORDING.read_text().splitlines() if not line.startswith(RETIRED)}
 
 
 def check_formats(seen: set[str], recorded: set[str]) -> None:

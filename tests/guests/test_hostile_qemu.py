@@ -193,7 +193,7 @@ async def test_qemu_does_not_choose_the_size_of_volumes_on_other_nodes() -> None
         return [{"node-name": "scsi0", "image": {"virtual-size": 1 << 50}}]
 
     instance: Any = SimpleNamespace(sizes={"scsi0": 512}, execute=lie)
-    assert await read_sizes(instance, ["scsi0"]) == {"scsi0": 512}
+    assert read_sizes(instance, ["scsi0"]) == {"scsi0": 512}
 
 
 async def test_a_refusal_is_one_printable_line(tmp_path: Path) -> None:

@@ -143,12 +143,12 @@ def test_strangers_and_other_programs_on_the_source_get_no_answer(site: Site) ->
     site.check_runs_only_on(vmid, 2)
 
 
-def test_a_wrong_key_is_refused_if_the_source_names_no_ports(site: Site, tmp_path: Path) -> None:
-    """That is how version 0.3.0 makes its offer. The migration is not disturbed."""
+def test_a_wrong_key_is_refused_even_without_the_packet_filter(site: Site, tmp_path: Path) -> None:
+    """The migration is not disturbed."""
     vmid, network = site.start_guest(), f"127.{site.cluster.lab.base}.0"
     (tmp_path / "keys.psk").write_text(f"guest:{'00' * 32}\n")
     key = ["--object", f"tls-creds-psk,id=k,dir={tmp_path},username=guest,endpoint=client"]
-    with site.holding(1, "ports"), site.holding(1, "attach") as reached:
+    with site.holding(2, "filter"), site.holding(1, "attach") as reached:
         moving = site.begin("migrate", vmid, "n2", "--online", "--type", "insecure")
         reached()
         export = "driver=nbd,server.type=fd,server.str=0,export=ide0"

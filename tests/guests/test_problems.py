@@ -52,16 +52,11 @@ def test_guest_of_an_offline_node(storage: str, job: str, copies: dict[int, int]
     assert ("Bring n3 back" in found["fix"], "quorum" in found["fix"]) == (fix == WAIT, not quorate)
 
 
-@pytest.mark.parametrize(
-    "trouble, expected",
-    [(Trouble("error", "t", "f", "guest_crashed", 7, 100), ("guest_crashed", 7)), (["error", "t", "f"], ("other", 9))],
-    ids=["this version", "version 0.3"],
-)
-def test_code_and_time_of_a_reported_problem(trouble: Any, expected: tuple[str, int]):
+def test_code_and_time_of_a_reported_problem():
     status = status_without_n3()
-    report = json.dumps({"time": 9, "memory": 1, "guests": {}, "copies": {}, "troubles": [trouble]}).encode()
+    report = Report(9, 1, {}, {}, [Trouble("error", "t", "f", "guest_crashed", 7, 100)]).encode()
     (found,) = find_problems(status, [value(status, "n1", report)], {".vmlist": "{}"})
-    assert (found["code"], found["since"]) == expected
+    assert (found["code"], found["since"]) == ("guest_crashed", 7)
 
 
 def test_the_advice_names_what_a_node_with_the_disks_lacks():

@@ -175,22 +175,6 @@ MUTANTS: list[Mutant] = [
         harness=f"{SERVICES}::test_the_guard_is_armed_again_soon_after_the_new_daemon_has_a_majority",
     ),
     Mutant(
-        "mark-hidden-from-the-previous-version",
-        "guests/config/protection.py",
-        "self.patience + self.relaxed,",
-        "self.patience,",
-        "V1",
-        "A node of version 0.3.0 restarts a guest whose guard is relaxed.",
-        harness="story:test_nodes_of_the_previous_version_wait_for_a_mark_too",
-        also=(
-            (
-                "guests/config/protection.py",
-                "relaxed + 1, relaxed + MAX_PATIENCE) - relaxed",
-                "1, MAX_PATIENCE)",
-            ),
-        ),
-    ),
-    Mutant(
         "mark-read-before-the-majority",
         "guests/service/takeover.py",
         "host.planned, asked, majority_ring",

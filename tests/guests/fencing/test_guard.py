@@ -168,15 +168,13 @@ def test_systemd_gets_no_sign_of_life_while_a_killed_guest_has_not_ended(
     assert rounds == ["realtime lock ready alive", "", "", "alive"]
 
 
-@pytest.mark.parametrize(("state", "lines"), [("S", ["fenced (killed)"]), ("T", [])], ids=["continues", "stops"])
-def test_a_qemu_that_signals_itself_neither_escapes_nor_fills_the_log(rack: Rack, state: str, lines: list[str]) -> None:
+@pytest.mark.parametrize("state", ["S", "T"], ids=["continues", "stops"])
+def test_a_qemu_that_signals_itself_neither_escapes_nor_fills_the_log(rack: Rack, state: str) -> None:
     rack.start_protected(patience=2)
     qemu = rack.n1.qemus["100"]
     rack.logged.clear()
-    if state == "S":
-        rack.cut(rack.n1)
+    rack.cut(rack.n1)
     for _ in range(10):
         qemu.state = qemu.state and state
         rack.wait(0.3)
-    assert [line.split(": ")[1] for line in rack.logged] == lines
-    assert qemu.condition == ("killed" if lines else "running")
+    assert (qemu.condition, len(rack.logged)) == ("killed", 1)

@@ -37,22 +37,15 @@ def is_answered(connection: socket.socket, listener: socket.socket) -> bool:
 @pytest.mark.system
 @pytest.mark.needs("root")  # some kernels let only root filter a TCP socket
 @pytest.mark.parametrize(
-    ("source", "stranger", "names_ports", "gets_through"),
-    [
-        ("127.0.0.2", "127.0.0.3", True, False),
-        ("127.0.0.2", "127.0.0.2", True, False),
-        ("::1", "::1", True, False),
-        ("127.0.0.2", "127.0.0.3", False, False),
-        ("127.0.0.2", "127.0.0.2", False, True),
-    ],
+    ("source", "stranger"), [("127.0.0.2", "127.0.0.3"), ("127.0.0.2", "127.0.0.2"), ("::1", "::1")]
 )
-def test_a_port_answers_only_the_source(source: str, stranger: str, names_ports: bool, gets_through: bool) -> None:
+def test_a_port_answers_only_the_source(source: str, stranger: str) -> None:
     with (
         channels.reserve(source, 2) as reserved,
         channels.reserve(stranger, 1) as (other,),
-        channels.listen(source, source, channels.ports_of(reserved) if names_ports else []) as listener,
+        channels.listen(source, source, channels.ports_of(reserved)) as listener,
     ):
-        assert is_answered(other, listener) == gets_through
+        assert not is_answered(other, listener)
         assert all(is_answered(one, listener) for one in reserved)
 
 
@@ -64,8 +57,11 @@ def test_every_port_is_filtered(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def test_silent_and_wrong_connections_do_not_delay_the_one_with_the_token() -> None:
-    """They reach the port if the source has version 0.3.0. Only the newest of them are kept."""
-    with channels.listen("127.0.0.1", "127.0.0.1", []) as listener, channels.reserve("127.0.0.1", 100) as reserved:
+    """They reach the port where the kernel lets only root filter a socket. Only the newest of them are kept."""
+    with (
+        channels.reserve("127.0.0.1", 100) as reserved,
+        channels.listen("127.0.0.1", "127.0.0.1", channels.ports_of(reserved)) as listener,
+    ):
         port = listener.getsockname()[1]
         accepting = asyncio.create_task(channels.accept_memory(listener, b"key", lambda: None))
         for one in reserved[:-2]:

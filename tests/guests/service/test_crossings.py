@@ -15,6 +15,7 @@ from clusterd.paths import away_path, backup_plan_path, hold_path, rule_path
 from guests.admin.renaming import rename_storage
 from guests.config.backup_plan import BackupPlan
 from guests.config.guest_file import guest_path
+from guests.config.machine import LEVEL
 from guests.config.placement import Rule
 from guests.config.protection import protection_path
 from guests.qemu.archive import Backup
@@ -112,18 +113,6 @@ def test_a_clone_that_has_been_away_does_not_hold_its_template(rack: Rack) -> No
     assert rack.owner() == "n2"
 
 
-@pytest.mark.parametrize(("line", "is_reported"), [("rng0: /dev/urandom", True), ("cores: 2", False)])
-def test_a_node_of_the_previous_version_is_no_standby_for_new_hardware(
-    rack: Rack, monkeypatch: pytest.MonkeyPatch, line: str, is_reported: bool
-) -> None:
-    monkeypatch.setattr("guests.service.host.LEVEL", 1)
-    rack.start_protected()
-    rack.put(path := guest_path("n1", 100), f"{rack.cluster.tree[path].text}\n{line}")
-    for node in rack.nodes:
-        node.supervise()
-    assert ("n2: its version of clusterd" in problems(rack).get("guest_no_standby", "")) == is_reported
-
-
 def test_the_base_of_local_clones_is_not_replicated(rack: Rack) -> None:
     """Another node could take it and change it, and it would replace the clones' base when it returns."""
     add_clone(rack, "local")
@@ -142,23 +131,15 @@ def test_no_clone_is_linked_to_a_replicated_disk(rack: Rack, monkeypatch: pytest
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
-def test_a_template_does_not_move_to_a_node_that_would_destroy_it_under_its_clones(
+def test_a_running_guest_does_not_migrate_to_a_node_that_would_build_older_hardware(
     rack: Rack, monkeypatch: pytest.MonkeyPatch, dry_run: bool
 ) -> None:
-    add_clone(rack, "shared")
-    monkeypatch.setattr("guests.service.arrival.LEVEL", 1)
-    with pytest.raises(Conflict, match="older version"):
-        move(rack, replace(ONLINE, dry_run=dry_run))
-    assert rack.owner() == "n1"
-
-
-@pytest.mark.parametrize("level", [1, 2])
-def test_a_move_says_if_it_ends_scheduled_backups(rack: Rack, monkeypatch: pytest.MonkeyPatch, level: int) -> None:
     rack.add_guest()
-    rack.put(backup_plan_path(100), BackupPlan("shared", 60).text)
-    monkeypatch.setattr("guests.service.arrival.LEVEL", level)
-    move(rack)
-    assert any("no scheduled backups" in text for text in rack.n1.warnings) == (level == 1)
+    rack.n1.call(power.start)
+    monkeypatch.setattr("guests.service.arrival.LEVEL", LEVEL - 1)
+    with pytest.raises(Conflict):
+        move(rack, replace(ONLINE, dry_run=dry_run))
+    assert (rack.owner(), rack.n1.condition()) == ("n1", "running")
 
 
 def test_a_node_that_a_rule_forbids_does_not_count_for_protection(rack: Rack) -> None:

@@ -47,7 +47,7 @@ def end(rack: Rack, name: str) -> list[tuple[str, str, bool]]:
 
 
 def create(node: Node) -> None:
-    node.call(creation.create, creation.Order({}, [], "", []))
+    node.call(creation.define, {}, {})
 
 
 def test_no_guest_moves_to_a_node_in_maintenance(rack: Rack) -> None:

@@ -171,7 +171,7 @@ def test_no_guest_is_protected_while_a_node_is_about_to_give_up_the_third_vote(r
     start_guest(rack, 0)
     rack.n1.daemon.lag()
     rack.put(sleep_path("n3"), "boot")
-    with pytest.raises(Conflict, match="while n3 sleeps") as refusal:
+    with pytest.raises(Conflict, match="n3") as refusal:
         protect_guest(rack, dry_run=dry_run)
     assert "clusterctl node wake n3" in refusal.value.hint
     assert (rack.mark(), rack.n1.patience()) == (None, 0)
@@ -181,7 +181,7 @@ def test_no_guest_is_protected_while_a_node_is_about_to_give_up_the_third_vote(r
 def test_no_guest_is_protected_if_a_node_begins_to_sleep_after_the_checks(rack: Rack, is_running: bool) -> None:
     start_guest(rack, 0) if is_running else rack.add_guest()
     rack.n1.daemon.hooks["commit"] = lambda: rack.put(sleep_path("n3"), "boot")
-    with pytest.raises(Conflict, match="while n3 sleeps"):
+    with pytest.raises(Conflict, match="n3"):
         protect_guest(rack)
     assert (rack.mark(), rack.n1.patience()) == (None, 0)
 

@@ -71,8 +71,6 @@ class Guests:
             self._create(vmid)
         if not events or not self.vmids:
             return
-        if self._random.random() < 0.25:
-            self.services[self._random.choice(self._plan.nodes)].is_old = True
         for fault in self._plan.faults:
             for node in fault.where if fault.kind in PLANNED and self._random.random() < 0.4 else ():
                 self._clock.at(fault.at - self._random.choice((0.03, 0.06, 0.3)), self.plan_restart, node)

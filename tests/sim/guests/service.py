@@ -53,8 +53,7 @@ def path_of(node: NodeId, vmid: int) -> str:
 class Service:
     """The service of one machine.
 
-    is_old: it has version 0.3.0, and knows no planned work.
-    did:    counts what has happened to guests (tests/sim/effects.py).
+    did: counts what has happened to guests (tests/sim/effects.py).
     """
 
     def __init__(
@@ -74,7 +73,6 @@ class Service:
         self._clock = clock
         self._random = random
         self._workload = workload
-        self.is_old = False
         self.did: Counter[str] = Counter()
         self._life = 0
         self.restart()
@@ -161,7 +159,7 @@ class Service:
     def follow_shutdown(self) -> None:
         """Publish the rank of the running guests, and stop each in its turn. A guest's rank is its number."""
         host, machine = self._host, self._machine
-        if self._clock.now < self._stalled_until or self.is_old or host.node is None or not host.can_connect():
+        if self._clock.now < self._stalled_until or host.node is None or not host.can_connect():
             return
         shutdown = host.node.shutdown
         for vmid in sorted(machine.qemus) if shutdown.is_active else ():
@@ -226,7 +224,7 @@ class Service:
 
     def plan_restart(self) -> Task:
         """Plan a restart of the daemon, and wait until the guard is relaxed."""
-        if self.is_old or not (yield self._host.socket.catch_up):
+        if not (yield self._host.socket.catch_up):
             return False
         machine = self._machine
         machine.planned = machine.planned.with_restart(self._host.process_number, machine.now())
@@ -283,7 +281,7 @@ class Service:
 
     def _read_plans(self) -> None:
         status, machine = self._machine.status(), self._machine
-        if status is None or self._tree() is None or self.is_old:
+        if status is None or self._tree() is None:
             return
         text, revision = self._file(MAINTENANCE_WINDOW)
         absent = [node["id"] for node in status["nodes"] if node["id"] not in status["quorum"]["members"]]
@@ -303,7 +301,7 @@ class Service:
         return self._absences.remaining(guest.vmid, guest.protection, machine.planned, now, ring)
 
     def _next_step(self, guest: Guest) -> Step | None:
-        if self.is_old or (guest.owner, guest.protection.node) != (self._me, self._me):
+        if (guest.owner, guest.protection.node) != (self._me, self._me):
             return None
         qemu = self._machine.qemus.get(guest.vmid)
         return self._machine.planned.next_step(
@@ -315,7 +313,7 @@ class Service:
     def find(self, vmid: int) -> Guest | None:
         """Return a guest from this node's own tree, which may be out of date."""
         text, revision = self._file(protection_path(vmid))
-        protection = parse_protection(text.replace("relaxed", "unknown") if self.is_old else text, revision)
+        protection = parse_protection(text, revision)
         for node in self._nodes:
             if protection is not None and (revision := self._file(path_of(node, vmid))[1]):
                 return Guest(vmid, node, revision, protection)
@@ -340,7 +338,7 @@ class Service:
         conditions = [(path, guest.revision), (mark, guest.protection.revision)]
         parts = [self._new(Kind.SET_TIME, path)]
         if to:
-            conditions += [(closing, 0) for closing in closing_paths(f"n{to}") if not self.is_old]
+            conditions += [(closing, 0) for closing in closing_paths(f"n{to}")]
             parts = [
                 self._put(path_of(to, guest.vmid), "")[0],
                 self._new(Kind.RENAME, path, to=path_of(to, guest.vmid)),

@@ -135,14 +135,6 @@ def test_a_node_that_never_returns_from_its_restart_loses_its_guest(story: Story
     assert taken_after(s, RESTART + USUAL + DETECTION) > RESTART + USUAL - 2
 
 
-def test_nodes_of_the_previous_version_wait_for_a_mark_too(story: Story) -> None:
-    s = begin(story)
-    s.guests.services[2].is_old = s.guests.services[3].is_old = True
-    plan_restart(s, 1)
-    s.leave(1)
-    assert taken_after(s, RESTART + USUAL + DETECTION) > RESTART + USUAL
-
-
 def test_a_guard_does_not_relax_for_a_mark_that_was_not_committed(story: Story) -> None:
     s = begin(story)
     s.hang_disk(1, 2, 3)  # reads still work
