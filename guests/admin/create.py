@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import NamedTuple, TypedDict
 
 from clusterd.client import AsyncClient, ClientError, UsageError
-from guests.admin.move import DEFAULT_MAX_PAUSE, Transfer, migrate
+from guests.admin.migration import DEFAULT_MAX_PAUSE, Transfer, migrate
 from guests.admin.session import Session
 from guests.admin.settings import send_settings
-from guests.cluster import numbers, tree
+from guests.cluster import tree, vmids
 from guests.cluster.overview import require_own_management
 from guests.config import counter
 from guests.config.editing import describe_new, parse_size
@@ -116,7 +116,7 @@ async def define_guest(
 async def clone_guest(
     session: Session, vmid: int, new: int | None, node: str | None, *, name: str | None, full: bool, storage: str | None
 ) -> Created:
-    """Clone a guest beside its original, and move the clone if `node` is given. See guests/service/cloning.py."""
+    """Clone a guest on its own node, and then migrate the clone if `node` is given."""
     guest = await session.read_guest(vmid)
     await tree.require_node(session.cluster, node)
     done = await session.ask_owner(guest, "clone", new=new, name=name, full=full, storage=storage)
@@ -165,5 +165,5 @@ async def reserve_number(cluster: AsyncClient, *, dry_run: bool) -> Reserved:
     """Reserve the next free guest number."""
     if not dry_run:
         await require_own_management(cluster)
-    vmid = await numbers.next_number(cluster, reserve=not dry_run)
-    return {"id": vmid, "reserved_s": 0 if dry_run else numbers.RESERVATION}
+    vmid = await vmids.next_number(cluster, reserve=not dry_run)
+    return {"id": vmid, "reserved_s": 0 if dry_run else vmids.RESERVATION}

@@ -10,19 +10,20 @@ from clusterd.admin.node.node_guests import GuestOutcome
 from clusterd.admin.shared.report import Recorder, Report
 from clusterd.client import AsyncClient, Client, ClientError, NoQuorum, OutcomeUnknown
 from clusterd.paths import DATACENTER
-from guests.admin import move, power
+from guests.admin import migration, power
+from guests.admin.drain import drain_node
 from guests.admin.session import Session
 from guests.cluster import homes, tree
 from guests.cluster.boot_order import rank_of
 from guests.cluster.homes import Away
-from guests.cluster.orphans import SHARED_FILES, find_takers
 from guests.cluster.overview import find_other_manager, read_overview, read_reports
+from guests.cluster.recovery_nodes import SHARED_FILES, find_takers
 from guests.cluster.tree import Guest
 from guests.config.options import read_workers
 from guests.core.timing import longest_run
 
 _T = TypeVar("_T")
-_TRANSFER = move.Transfer(move.DEFAULT_MAX_PAUSE)
+_TRANSFER = migration.Transfer(migration.DEFAULT_MAX_PAUSE)
 
 
 def move_away(client: Client, node: str, report: Report, *, stop: bool, dry_run: bool) -> list[GuestOutcome]:
@@ -118,7 +119,7 @@ async def evacuate(session: Session, node: str, *, stop: bool, dry_run: bool) ->
             "running": one["id"] not in off,
             "error": one["error"],
         }
-        for one in (await move.drain(session, node, None, _TRANSFER, dry_run=dry_run))["guests"]
+        for one in (await drain_node(session, node, None, _TRANSFER, dry_run=dry_run))["guests"]
     }
     stuck = {vmid: node for vmid, one in found.items() if stop and one["running"] and _is_lasting(one["error"])}
     for guest in sorted(await tree.read_guests(cluster, stuck), key=lambda one: rank_of(one.text), reverse=True):
@@ -153,7 +154,7 @@ async def recall(session: Session, node: str, *, dry_run: bool) -> list[GuestOut
         try:
             if record.home == ident and guest.node != node:
                 if not dry_run:
-                    await move.migrate(session, vmid, node, _TRANSFER, online=True, dry_run=False)
+                    await migration.migrate(session, vmid, node, _TRANSFER, online=True, dry_run=False)
                 found |= {"node": node, "action": "moved"}
             if record.stopped:
                 if not dry_run:

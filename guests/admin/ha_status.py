@@ -8,13 +8,13 @@ from clusterd.client import AsyncClient, ConfigRefused
 from clusterd.paths import MAINTENANCE_WINDOW, STORAGES
 from clusterd.text import format_size
 from guests.cluster import tree
-from guests.cluster.failover import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
+from guests.cluster.failover_nodes import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
 from guests.cluster.overview import read_overview
 from guests.cluster.tree import Guest
+from guests.config.affinity import Rules
+from guests.config.ha_pause import parse_window
+from guests.config.ha_settings import Protection
 from guests.config.machine import parse_machine
-from guests.config.maintenance import parse_window
-from guests.config.placement import Rules
-from guests.config.protection import Protection
 from guests.config.storage import Storages
 from guests.core.majority import find_quorum_obstacles
 

@@ -41,7 +41,7 @@ class Released(TypedDict):
 async def switch(
     session: Session, vmid: int, operation: Literal["start", "shutdown", "stop", "reset"], **arguments: Any
 ) -> Switched:
-    """Start, shut down, stop or reset a guest. `arguments` are passed to the operation in guests/service/power.py."""
+    """Start, shut down, stop or reset a guest. `arguments` are passed on to the operation."""
     guest, (state, outcome) = await session.read_guest(vmid), _OUTCOMES[operation]
     changed = (await session.ask_owner(guest, operation, **arguments))["changed"]
     session.report(f"VM {vmid} {outcome} on {guest.node}{'' if changed else '; nothing was changed'}")

@@ -12,8 +12,8 @@ from clusterd.auth.audit import describe_user
 from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeUnknown
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange
-from guests.cluster.orphans import read_repair, read_takers
 from guests.cluster.overview import require_own_management
+from guests.cluster.recovery_nodes import read_repair, read_takers
 from guests.cluster.tree import Guest
 
 PROGRESS_TIMEOUT = 300.0

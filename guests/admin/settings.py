@@ -21,7 +21,7 @@ from guests.qemu.image_import import examine_image, find_paths, write_image
 from guests.qemu.programs import find_program
 
 Settings = Mapping[str, str | None]
-"""Key -> its new value, or None to remove it. See `change` in guests/service/settings.py."""
+"""Key -> its new value, or None to remove it. See `change` in guests/service/lifecycle/settings.py."""
 _FILE_SOURCE = re.compile(r"(?:^|,)import-from=(?![A-Za-z][\w.-]*:)([^,]+)")
 
 

@@ -1,4 +1,4 @@
-"""Edits this host's allow list: the locations in which root permits guest volumes (guests/qemu/allowed.py)."""
+"""Edits this host's allow list: the locations in which root permits guest volumes (guests/qemu/allow_list.py)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from clusterd.host.deadlines import call_within
 from clusterd.paths import STORAGES
 from clusterd.text import printable
 from guests.config.storage import Storage, Storages
-from guests.qemu import allowed, paths
+from guests.qemu import allow_list, paths
 
 _TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
 _MAX_SHOWN = 10  # storages that a join names
@@ -45,7 +45,7 @@ def list_storages(client: Client, *, is_host: bool) -> list[StorageRow]:
     is_host: False for a node in a lab, where all storages are allowed.
     """
     text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
-    listed = allowed.read_allowed(paths.ALLOWED) if is_host else None
+    listed = allow_list.read_allowed(paths.ALLOWED) if is_host else None
     rows: list[StorageRow] = []
     for storage in Storages(text, client.status()["node"]["name"]).usable():
         place = _find_place(storage)
@@ -59,8 +59,8 @@ def allow(given: str, *, dry_run: bool) -> PlaceChanged:
 
     given: a directory, `lvm:GROUP` or `zfs:DATASET`.
     """
-    place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
-    if place not in listed and allowed.is_dangerous(place):
+    place, listed = _resolve(given), allow_list.read_allowed(paths.ALLOWED)
+    if place not in listed and allow_list.is_dangerous(place):
         text = f"{place} is a system directory, where volumes could give others control of this host"
         raise UsageError(text, "choose a dedicated directory, such as /srv/guests")
     return _save(place, listed, listed if place in listed else [*listed, place], "allowed", dry_run)
@@ -68,7 +68,7 @@ def allow(given: str, *, dry_run: bool) -> PlaceChanged:
 
 def withdraw(given: str, *, dry_run: bool) -> PlaceChanged:
     """Remove a location from the allow list. The volumes in that location are not deleted."""
-    place, listed = _resolve(given), allowed.read_allowed(paths.ALLOWED)
+    place, listed = _resolve(given), allow_list.read_allowed(paths.ALLOWED)
     place = given if given in listed else place  # it may have become a link
     return _save(place, listed, [one for one in listed if one != place], "withdrawn", dry_run)
 
@@ -82,7 +82,7 @@ def _resolve(given: str) -> str:
     """Normalize a storage location to the form used in the allow list. Raises Denied unless the user is root."""
     _require_root()
     try:
-        return call_within(_TIMEOUT, partial(allowed.resolve_place, given), "the location is not responding")
+        return call_within(_TIMEOUT, partial(allow_list.resolve_place, given), "the location is not responding")
     except ConfigRefused as error:
         raise UsageError(error.message, "`clusterctl storage list` shows the location of each storage") from None
 
@@ -90,7 +90,7 @@ def _resolve(given: str) -> str:
 def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> PlaceChanged:
     changed = [] if after == before else [f"{place} {'would be' if dry_run else 'is'} {outcome} on this host"]
     if changed and not dry_run:
-        allowed.write_allowed(paths.ALLOWED, after)
+        allow_list.write_allowed(paths.ALLOWED, after)
     return {"place": place, "allowed": after, "dry_run": dry_run, "changed": changed}
 
 
@@ -100,7 +100,7 @@ def _find_place(storage: Storage) -> str:
     If the symbolic links in its path cannot be resolved, return the unresolved path.
     """
     with suppress(ClientError):
-        return call_within(_TIMEOUT, partial(allowed.place_of, storage), "")
+        return call_within(_TIMEOUT, partial(allow_list.place_of, storage), "")
     return os.path.normpath("/" + storage.location.lstrip("/"))
 
 
@@ -113,10 +113,10 @@ def allow_configured(
     """
     if only_first and os.path.lexists(paths.ALLOWED):
         return
-    listed, sentences = allowed.read_allowed(paths.ALLOWED), []
+    listed, sentences = allow_list.read_allowed(paths.ALLOWED), []
     for storage in Storages(*read()).usable():
         place = _find_place(storage)
-        if place not in listed and allowed.is_dangerous(place):
+        if place not in listed and allow_list.is_dangerous(place):
             warn(f"storage {storage.name} is not allowed for guests: {place} is a system directory")
             continue
         if place not in listed:
@@ -125,7 +125,7 @@ def allow_configured(
         with suppress(ClientError):
             for link in call_within(_TIMEOUT, partial(find_links, place), "") if storage.kind == "dir" else ():
                 warn(f"guests cannot use {link}, because it is a symbolic link: replace it with a bind mount")
-    allowed.write_allowed(paths.ALLOWED, listed)
+    allow_list.write_allowed(paths.ALLOWED, listed)
     for sentence in sentences:
         report(sentence)
 
@@ -133,7 +133,7 @@ def allow_configured(
 def create_list() -> None:
     """Create this host's allow list if it is missing, with only the default location. Raises OSError."""
     if not os.path.lexists(paths.ALLOWED):
-        allowed.write_allowed(paths.ALLOWED, allowed.read_allowed(paths.ALLOWED))
+        allow_list.write_allowed(paths.ALLOWED, allow_list.read_allowed(paths.ALLOWED))
 
 
 def show_unallowed(text: str, node: str, warn: Callable[[str], None]) -> None:
@@ -142,14 +142,14 @@ def show_unallowed(text: str, node: str, warn: Callable[[str], None]) -> None:
     text: the content of storage.cfg.
     node: this node's name.
     """
-    listed = allowed.read_allowed(paths.ALLOWED)
+    listed = allow_list.read_allowed(paths.ALLOWED)
     places = ((storage.name, _find_place(storage)) for storage in Storages(text, node).usable())
     unallowed = list(islice(((name, place) for name, place in places if place not in listed), _MAX_SHOWN + 1))
     for name, place in unallowed[:_MAX_SHOWN]:
-        if allowed.is_dangerous(place) or len(place) > _MAX_PLACE:
+        if allow_list.is_dangerous(place) or len(place) > _MAX_PLACE:
             advice = f"this host cannot allow its location, {place[:_MAX_PLACE]}"
         else:
-            advice = f"to let guests on this host use it, run: {allowed.advise(place)}"
+            advice = f"to let guests on this host use it, run: {allow_list.advise(place)}"
         warn(printable(f"the cluster has the storage {name[:_MAX_PLACE]}; {advice}"))
     if len(unallowed) > _MAX_SHOWN:
         warn("the cluster has more storages that this host does not allow; see `clusterctl storage list`")

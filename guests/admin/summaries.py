@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING
 from clusterd.text import format_ids
 
 if TYPE_CHECKING:
-    from guests.admin.move import Drained, Takeover
-    from guests.admin.placement import RuleRow
-    from guests.admin.standby import Protected
+    from guests.admin.affinity import RuleRow
+    from guests.admin.drain import Drained
+    from guests.admin.ha import Protected
+    from guests.admin.recovery import Takeover
 
 
 def describe_start(command: str) -> str:

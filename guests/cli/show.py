@@ -14,8 +14,8 @@ from clusterd.cli.values import number
 from clusterd.client import NotFound
 from clusterd.paths import backup_plan_path
 from clusterd.text import format_age, format_size, printable
+from guests.admin.affinity import list_rules
 from guests.admin.backups import describe_plan
-from guests.admin.placement import list_rules
 from guests.admin.session import Session
 from guests.admin.summaries import describe_rule
 from guests.cli.runner import guest_id, with_session

@@ -8,8 +8,8 @@ from contextlib import suppress
 from clusterd.control.codes import MAX_STOP_RANK
 from guests.cluster.tree import Guest
 from guests.config.guest_file import is_set, read_keys
+from guests.config.ha_settings import Protection
 from guests.config.machine import Startup, parse_startup
-from guests.config.protection import Protection
 
 
 def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]) -> list[Guest]:

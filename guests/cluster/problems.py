@@ -10,8 +10,8 @@ from clusterd.paths import MAINTENANCE_WINDOW, UNPROTECTED_GUESTS
 from clusterd.text import format_moment, is_asleep, label_list, suggest_waking
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
-from guests.config.maintenance import parse_window
-from guests.config.unprotected import parse_unprotected
+from guests.config.ha_pause import parse_window
+from guests.config.suspended_ha import parse_unprotected
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -30,7 +30,7 @@ def list_files(status: Status, vmlist: str) -> list[str]:
     paths = [guest_path(node, vmid) for vmid, node in sorted(parse_owners(vmlist).items()) if node in offline]
     if not paths:
         return [MAINTENANCE_WINDOW, UNPROTECTED_GUESTS]
-    from guests.cluster.orphans import SHARED_FILES  # too slow to import for every `clusterctl status`
+    from guests.cluster.recovery_nodes import SHARED_FILES  # too slow to import for every `clusterctl status`
 
     return [MAINTENANCE_WINDOW, UNPROTECTED_GUESTS, *SHARED_FILES, *paths[:_MAX_EXAMINED]]
 
@@ -85,7 +85,7 @@ def _suspended_problem(status: Status, vmid: int, patience: int, report: Report 
 
 def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:
     """Return advice on how to recover the guests of an offline node."""
-    from guests.cluster.orphans import advise_repair, find_takers
+    from guests.cluster.recovery_nodes import advise_repair, find_takers
 
     takers = {
         vmid: find_takers(vmid, files[path], files, reports)

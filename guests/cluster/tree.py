@@ -32,10 +32,10 @@ from clusterd.paths import (
 )
 from guests.cluster.majority import require_majority
 from guests.config import jobs
+from guests.config.affinity import Rules, parse_rule
 from guests.config.guest_file import guest_path, parse_owners, read_keys
-from guests.config.placement import Rules, parse_rule
-from guests.config.protection import Protection, parse_protection, protection_path
-from guests.config.unprotected import format_unprotected, parse_unprotected
+from guests.config.ha_settings import Protection, parse_protection, protection_path
+from guests.config.suspended_ha import format_unprotected, parse_unprotected
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
@@ -237,7 +237,7 @@ async def release(cluster: AsyncClient, vmid: int) -> None:
 
 
 async def forget_suspension(cluster: AsyncClient, vmid: int) -> bool:
-    """Remove a guest from the list that version 0.4.0 left (config/unprotected.py). Return True if it was listed."""
+    """Remove a guest from the list that version 0.4.0 left (config/suspended_ha.py). Return True if it was listed."""
     while True:
         file = await read_file(cluster, UNPROTECTED_GUESTS)
         listed = parse_unprotected(file.text)

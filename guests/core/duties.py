@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection, Mapping
 from enum import Enum
 
-from guests.config.protection import Protection
+from guests.config.ha_settings import Protection
 from guests.core.planned_work import PlannedWork
 
 MISSING_FILE_TIMEOUT = 30.0

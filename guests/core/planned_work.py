@@ -15,7 +15,7 @@ import math
 from collections.abc import Collection
 from typing import NamedTuple
 
-from guests.config.protection import Protection
+from guests.config.ha_settings import Protection
 
 RESTART = 120
 """Seconds for which a planned restart relaxes the guard at most."""

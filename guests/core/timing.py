@@ -3,7 +3,7 @@
 Let T be the last time at which the guest's node confirmed that it was part of a majority, or the end of planned work
 (planned_work.py) if that is later. Let P be the guest's patience: how long the guest may survive without a majority.
 
-    T + P        the guard (guests/fencing/guard.py) kills the guest, which has run on until then
+    T + P        the guard (guests/fencing/fencer.py) kills the guest, which has run on until then
     T + P + 5    systemd kills the guard if it hangs or its guests have not exited; this may take up to 3 s
     T + P + 13   the fence unit has killed the guests; otherwise, it reboots the host
     T + P + 23   the hardware watchdog has reset the host if its systemd or kernel hangs
@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from guests.config.protection import Protection
+from guests.config.ha_settings import Protection
 from guests.core.planned_work import PlannedWork
 
 MARGIN = 25.0

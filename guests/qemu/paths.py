@@ -4,7 +4,7 @@
                         The helpers of images.py use `NUMBER-merge` and `import-PID`, and keep their `log` here.
         process         the process id and start time
         launch          the launch time, and the guest's configuration and disk sizes at that time
-        patience        exists if the guest is protected; see guests/config/protection.py
+        patience        exists if the guest is protected; see guests/config/ha_settings.py
         relaxed         the boot time until which the guest needs no majority; see guests/core/planned_work.py
         frozen, held    exist while the guest may be held for a copy; see quiescing.py
         booted          exists once the guest has found a system to boot
@@ -96,7 +96,7 @@ class HostPaths(NamedTuple):
 
     @property
     def allowed(self) -> Path | None:
-        """The path of the storage allow list (allowed.py), or None in a lab, where all storages are allowed."""
+        """The path of the storage allow list (allow_list.py), or None in a lab, where all storages are allowed."""
         return None if self.lab else ALLOWED
 
     def log(self, vmid: int) -> Path:

@@ -19,7 +19,7 @@ from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
 from clusterd.host import kernel
 from clusterd.host.pinning import name_of
 from guests.config.storage import Storage, Volume
-from guests.qemu import allowed
+from guests.qemu import allow_list
 from guests.qemu.folders import pin_file, pin_folder
 from guests.qemu.paths import HostPaths, sync_path
 from guests.qemu.programs import run_program
@@ -88,10 +88,10 @@ class Volumes:
         if self._paths.allowed is None:
             return os.path.realpath(self._directory(storage)) if storage.kind == "dir" else storage.location
         own = replace(storage, location=str(self._directory(storage))) if storage.kind == "dir" else storage
-        if (place := allowed.place_of(own)) not in allowed.read_allowed(self._paths.allowed):
+        if (place := allow_list.place_of(own)) not in allow_list.read_allowed(self._paths.allowed):
             host = os.uname().nodename
             text = f"storage {storage.name}: root has not allowed {place} on {host}"
-            raise ConfigRefused(text, f"on {host}: {allowed.advise(place)}")
+            raise ConfigRefused(text, f"on {host}: {allow_list.advise(place)}")
         return place
 
     def check_storage(self, storage: Storage) -> None:

@@ -13,6 +13,8 @@ from typing import Any, NamedTuple, TypeVar
 from clusterd.client import Conflict, Failed
 from guests.cluster.calls import Call
 
+Answer = dict[str, object]
+"""The result of an operation. Its keys are a format, which tests/guests/test_formats.py pins."""
 _T = TypeVar("_T")
 _PROGRESS_INTERVAL, _CHECK_INTERVAL = 1.0, 0.2  # seconds
 

@@ -33,8 +33,8 @@ from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import HostPaths, read_record, write_record
 from guests.qemu.volumes import Volumes
 from guests.service.activity import SERVICE, Activity, Busy, Caller, Rank
-from guests.service.copies import Copies
-from guests.service.hanging import StorageWork
+from guests.service.replication.replica_store import Copies
+from guests.service.storage.blocking_io import StorageWork
 
 if TYPE_CHECKING:
     from structlog.stdlib import BoundLogger

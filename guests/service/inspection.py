@@ -19,23 +19,23 @@ from clusterd.client import ClientError, ConfigRefused
 from clusterd.paths import HA_FOLDER, STORAGES
 from clusterd.text import format_size, join_first, label_list
 from guests.cluster import tree
-from guests.cluster.failover import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
+from guests.cluster.failover_nodes import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
 from guests.cluster.overview import find_other_manager
 from guests.cluster.reports import Trouble
 from guests.cluster.tree import Guest
+from guests.config.affinity import Rules
 from guests.config.editing import find_pending
 from guests.config.guest_file import is_set
 from guests.config.machine import Machine, parse_machine
-from guests.config.placement import Rules
 from guests.config.storage import Storages
 from guests.core.duties import find_crowded_out
 from guests.qemu import agent, quiescing
 from guests.qemu.instance import Instance
 from guests.qemu.tap import Port, attach_tap, read_ports
-from guests.service.arrival import check_machine
-from guests.service.changed_blocks import tracked_keys
-from guests.service.guarding import check_fencing
+from guests.service.ha.fencer_control import check_fencing
 from guests.service.host import Host, as_client_error
+from guests.service.migration.incoming import check_machine
+from guests.service.transfer.dirty_bitmaps import tracked_keys
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node

@@ -15,8 +15,11 @@ from clusterd.control.codes import STOP_RANK_KEY
 from clusterd.host.systemd import Notifier
 from guests.cluster import reports
 from guests.qemu.paths import HostPaths
-from guests.service import cold_start, operations, recovery, relaxing, screen
+from guests.service import operations, reattach
+from guests.service.console import web_relay
+from guests.service.ha import planned_work
 from guests.service.host import Host
+from guests.service.lifecycle import cold_start
 from guests.service.supervisor import Supervisor
 
 if TYPE_CHECKING:
@@ -49,16 +52,16 @@ async def _serve(socket: str, paths: HostPaths, log: BoundLogger) -> int:
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
     host = Host(socket, paths, log, operations.on_request)
-    await recovery.adopt(host)
+    await reattach.adopt(host)
     log.info(f"started; guests that are running: {', '.join(map(str, sorted(host.instances))) or 'none'}")
-    host.spawn(screen.serve(host, socket))
+    host.spawn(web_relay.serve(host, socket))
     booting = host.spawn(cold_start.start_after_boot(host))
     tasks = [host.spawn(work) for work in (_stay_in_group(host), _supervise(host), stop.wait())]
     notifier.ready("managing this node's guests")
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     notifier.stopping("stopping")
     booting.cancel()
-    await relaxing.plan_restart_of_systemd(host)
+    await planned_work.plan_restart_of_systemd(host)
     tasks[1].cancel()
     await _abort_operations(host)
     with suppress(ClientError):

@@ -13,55 +13,45 @@ from clusterd.client import ClientError, Conflict, Failed, OutcomeUnknown, Usage
 from guests.cluster.calls import Call
 from guests.cluster.overview import require_own_management
 from guests.cluster.tree import require_node
-from guests.service import (
-    arrival,
-    backups,
-    cloning,
-    console,
-    creation,
-    departure,
-    power,
-    protecting,
-    relaxing,
-    renumbering,
-    replication,
-    resizing,
-    settings,
-    takeover,
-)
-from guests.service.activity import Caller
+from guests.service.activity import Answer, Caller
+from guests.service.backup import backups
+from guests.service.console import serial
+from guests.service.ha import add_remove, failover, planned_work
 from guests.service.host import Host, as_client_error
-from guests.service.power import Answer
+from guests.service.lifecycle import clone, create_destroy, power, renumber, settings
+from guests.service.migration import incoming, outgoing
+from guests.service.replication import updates
+from guests.service.storage import resize
 
 Operation = Callable[..., Awaitable[Answer]]
 OPERATIONS: dict[str, Operation] = {
-    "define": creation.define,
+    "define": create_destroy.define,
     "set": settings.change,
-    "resize": resizing.resize,
-    "clone": cloning.clone,
+    "resize": resize.resize,
+    "clone": clone.clone,
     "backup": backups.back_up,
     "list-backups": backups.list_backups,
     "restore": backups.restore,
-    "destroy": creation.destroy,
-    "renumber": renumbering.renumber,
+    "destroy": create_destroy.destroy,
+    "renumber": renumber.renumber,
     "start": power.start,
     "shutdown": power.shut_down,
     "stop": power.stop,
     "reset": power.reset,
-    "console": console.console,
-    "log": console.read_log,
-    "migrate": departure.migrate,
-    "check-arrival": arrival.check_arrival,
-    "arrive": arrival.arrive,
-    "take": takeover.take,
-    "protect": protecting.protect,
-    "unprotect": protecting.unprotect,
-    "check-standby": protecting.check_standby,
-    "update-guard": relaxing.update_guard,
-    "replicate": replication.replicate,
-    "receive-copy": replication.receive_copy,
-    "stop-copying": replication.stop_copying,
-    "remove-copy": replication.remove_copy,
+    "console": serial.console,
+    "log": serial.read_log,
+    "migrate": outgoing.migrate,
+    "check-arrival": incoming.check_arrival,
+    "arrive": incoming.arrive,
+    "take": failover.take,
+    "protect": add_remove.protect,
+    "unprotect": add_remove.unprotect,
+    "check-standby": add_remove.check_standby,
+    "update-guard": planned_work.update_guard,
+    "replicate": updates.replicate,
+    "receive-copy": updates.receive_copy,
+    "stop-copying": updates.stop_copying,
+    "remove-copy": updates.remove_copy,
 }
 """Each function takes the host, the caller and the request's arguments, which are validated against its annotations."""
 _CHANGE_OWNERS = (
@@ -107,7 +97,7 @@ async def _answer(host: Host, call: Call, request: dict[str, Any]) -> None:
 
 async def _blame_planned_work(host: Host, error: ClientError) -> ClientError:
     """Return the error of an operation, with the real cause if this service or its host is stopping."""
-    if isinstance(error, Failed) and (host.is_stopping or await relaxing.is_host_shutting_down(host)):
+    if isinstance(error, Failed) and (host.is_stopping or await planned_work.is_host_shutting_down(host)):
         with suppress(ClientError):
             name = (await require_node(host.cluster))["name"]
             text = f"{name}{'' if host.is_stopping else ' is shutting down'}: {error.message}"

@@ -23,23 +23,28 @@ from guests.cluster import reports, tree
 from guests.cluster.overview import find_other_manager, read_reports
 from guests.cluster.reports import Report, Trouble
 from guests.config import jobs
+from guests.config.affinity import Rules
+from guests.config.ha_settings import Protection
 from guests.config.jobs import Job
-from guests.config.placement import Rules
-from guests.config.protection import Protection
 from guests.core import duties
 from guests.core.duties import Duty
 from guests.core.majority import configured_votes, has_majority, majority_ring
 from guests.core.timing import MARGIN
-from guests.fencing.guard import boot_time
+from guests.fencing.fencer import boot_time
 from guests.qemu.output import trim_file
-from guests.service import arrival, backups, boot_list, drafts, recovery, refusals, relaxing, shutdown, takeover
+from guests.service import reattach
 from guests.service.activity import Aborted, Rank
-from guests.service.guarding import renew_guard, start_guard
+from guests.service.backup import backups
+from guests.service.ha import failover, planned_work
+from guests.service.ha.fencer_control import renew_guard, start_guard
 from guests.service.host import Host, as_client_error
 from guests.service.inspection import Inspector
-from guests.service.power import start_guest, stay_stopped
-from guests.service.replication import copy_disks
-from guests.service.usage import Usage
+from guests.service.lifecycle import boot_list, cluster_shutdown
+from guests.service.lifecycle.power import start_guest, stay_stopped
+from guests.service.migration import incoming
+from guests.service.replication.updates import copy_disks
+from guests.service.resource_usage import Usage
+from guests.service.storage import allow_list_check, volume_transaction
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
@@ -91,13 +96,13 @@ class Supervisor:
             group.create_task(_forever(self._follow_verdicts))
             inspector = Inspector(host)
             for work in (
-                refusals.follow(host),
+                allow_list_check.follow(host),
                 inspector.run(),
                 inspector.follow_addresses(),
                 backups.follow_plans(host),
             ):
                 group.create_task(work)
-            group.create_task(_forever(partial(shutdown.follow, host)))
+            group.create_task(_forever(partial(cluster_shutdown.follow, host)))
             for path in (NODES_FOLDER, PROTECTED_GUESTS, HELD_GUESTS, MAINTENANCE_WINDOW, REPLICATION_JOBS):
                 group.create_task(_forever(partial(self._follow_files, path)))
             while True:
@@ -139,7 +144,7 @@ class Supervisor:
         await host.publish()
         listed = jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
         owners, protections = await tree.read_owners(cluster), await tree.read_protections(cluster)
-        await relaxing.read_plans(host)
+        await planned_work.read_plans(host)
         held = await tree.read_held(cluster)
         protections = {vmid: protection for vmid, protection in protections.items() if vmid not in held}
         view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster), held)
@@ -147,17 +152,17 @@ class Supervisor:
         self._report_held(view)
         for vmid, instance in host.instances.items():
             if instance.status in _UNSETTLED:
-                self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid), pause=1.0)
+                self._begin(vmid, "cleanup", partial(reattach.recover, host, vmid), pause=1.0)
             elif instance.status != "running" and not instance.process.is_paused():
                 self._begin(vmid, "status", instance.read_status, pause=1.0)
         if view.status["cluster"].get("joining"):  # the tree may lack its guests, and may be exchanged again
             self._missing_since.clear()
         elif view.status["quorum"]["quorate"]:
             self._prepare_store(view)
-            for vmid in host.paths.recorded(arrival.KIND):
-                self._begin(vmid, "cleanup", partial(recovery.recover, host, vmid))
-            for vmid in host.paths.recorded(drafts.KIND):
-                self._begin(vmid, "cleanup", partial(recovery.settle_draft, host, vmid))
+            for vmid in host.paths.recorded(incoming.KIND):
+                self._begin(vmid, "cleanup", partial(reattach.recover, host, vmid))
+            for vmid in host.paths.recorded(volume_transaction.KIND):
+                self._begin(vmid, "cleanup", partial(reattach.settle_draft, host, vmid))
             self._check_owners(view)
             self._keep_running(view)
             self._follow_plans(view)
@@ -209,7 +214,7 @@ class Supervisor:
         except (ClientError, OSError) as cause:
             error, pause = as_client_error(cause), 1.0
             passes = subject == "status" or isinstance(error, Aborted | NoQuorum | NoDaemon) or "busy" in error.details
-            if not (passes or await relaxing.is_host_shutting_down(self._host)):
+            if not (passes or await planned_work.is_host_shutting_down(self._host)):
                 task = "start" if subject == "run" else subject.replace("copy", "replication")
                 text = f"VM {vmid}: {task} failed: {error.message}"
                 self._host.set_trouble(vmid, subject, Trouble("error", text, error.hint, code="guest_task_failed"))
@@ -263,7 +268,9 @@ class Supervisor:
         own_jobs = [job for job in view.jobs if job.vmid in own and not job.disabled]
         wanted = {(job.vmid, f"{subject} {job.target}") for job in own_jobs for subject in ("copy to", "job for")}
         wanted |= {(vmid, "run") for vmid in own} | {
-            (vmid, "cleanup") for kind in (arrival.KIND, drafts.KIND) for vmid in self._host.paths.recorded(kind)
+            (vmid, "cleanup")
+            for kind in (incoming.KIND, volume_transaction.KIND)
+            for vmid in self._host.paths.recorded(kind)
         }
         wanted |= {(vmid, "held") for vmid in own & view.held}
         wanted |= {(vmid, "restart") for vmid in view.protections if view.owners.get(vmid) in offline}
@@ -294,10 +301,10 @@ class Supervisor:
             trouble = Trouble("warning", text, "Restore its configuration file", code="guest_without_file")
             host.set_trouble(vmid, "file", trouble if vmid in missing else None)
             if (activity := host.activities.get(vmid)) is not None and view.owners.get(vmid) in others:
-                if activity.state != "arriving" or not host.paths.record(vmid, arrival.KIND).exists():
-                    self._begin(vmid, "owner", partial(recovery.kill_if_elsewhere, host, vmid), even_if_busy=True)
+                if activity.state != "arriving" or not host.paths.record(vmid, incoming.KIND).exists():
+                    self._begin(vmid, "owner", partial(reattach.kill_if_elsewhere, host, vmid), even_if_busy=True)
             elif left <= 0:
-                self._begin(vmid, "owner", partial(recovery.end_if_not_here, host, vmid, without_file=vmid in missing))
+                self._begin(vmid, "owner", partial(reattach.end_if_not_here, host, vmid, without_file=vmid in missing))
             else:
                 self._wake_in(left)
 
@@ -331,11 +338,11 @@ class Supervisor:
         if not host.has_new_guard:
             self._begin(0, "guard", self._renew_guard, pause=_RETRY)
         if host.planned.is_overdue(now):
-            self._begin(0, "window", partial(relaxing.close_window, host), pause=1.0)
+            self._begin(0, "window", partial(planned_work.close_window, host), pause=1.0)
         for vmid, protection in view.protections.items():
             is_own = (view.owners.get(vmid), protection.node) == (view.me, view.status["node"]["id"])
-            if is_own and relaxing.next_step(host, vmid, protection):
-                self._begin(vmid, "mark", partial(relaxing.change_mark, host, vmid))
+            if is_own and planned_work.next_step(host, vmid, protection):
+                self._begin(vmid, "mark", partial(planned_work.change_mark, host, vmid))
 
     async def _renew_guard(self) -> None:
         try:
@@ -392,7 +399,7 @@ class Supervisor:
             if wait > 0:
                 self._wake_in(min(wait, MARGIN))
             elif not is_copied:
-                self._begin(vmid, "restart", partial(takeover.restart_here, host, vmid), pause=1.0)
+                self._begin(vmid, "restart", partial(failover.restart_here, host, vmid), pause=1.0)
             elif (copy := host.copies.get(vmid)) is not None:
                 made = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.time))
                 age = f"{max(0, time.time() - copy.time) / 60:.0f} min old"

@@ -17,9 +17,9 @@ from clusterd.control.responses.status import Status
 from clusterd.text import plural
 from clusterd.web.dialogs.dialog import Build, Choice, Dialog, Field
 from clusterd.web.formats import plain_time, size
-from guests.cluster import numbers
+from guests.cluster import vmids
 from guests.cluster.overview import GuestRow, Overview, read_overview
-from guests.config.maintenance import OTHER_FENCING
+from guests.config.ha_pause import OTHER_FENCING
 
 if TYPE_CHECKING:
     Describe = Callable[[GuestRow, Overview], Dialog]
@@ -149,7 +149,7 @@ def _destroy(row: GuestRow, overview: Overview) -> Dialog:
 
 async def _create(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
     try:
-        free = f"Leave it empty for the next free one, now {await numbers.next_number(cluster, reserve=False)}."
+        free = f"Leave it empty for the next free one, now {await vmids.next_number(cluster, reserve=False)}."
     except ClientError as error:
         free = f"No free ID was found: {error.message}."
     return Dialog(

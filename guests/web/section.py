@@ -14,7 +14,6 @@ from clusterd.control.responses.status import Status
 from clusterd.web.sections import Section
 from guests.cluster import tree
 from guests.cluster.console_socket import NAMES, Kind
-from guests.cluster.orphans import read_takers
 from guests.cluster.overview import (
     GuestRow,
     consoles_of,
@@ -24,6 +23,7 @@ from guests.cluster.overview import (
     read_overview,
     read_reports,
 )
+from guests.cluster.recovery_nodes import read_takers
 from guests.web.consoles import load_page, open_console
 from guests.web.dialogs import DIALOGS
 

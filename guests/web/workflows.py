@@ -13,12 +13,13 @@ from clusterd.client import AsyncClient, UsageError
 from clusterd.config.datacenter import LEAST_ID, MAX_ID
 from clusterd.text import format_age, parse_seconds, printable
 from clusterd.web.worker.job import Job
-from guests.admin import create, maintenance, move, power, standby, summaries
+from guests.admin import create, ha, ha_pause, migration, power, recovery, replication, summaries
+from guests.admin.drain import drain_node
 from guests.admin.session import LOG_EVERY, Session
+from guests.config.ha_pause import parse_length
+from guests.config.ha_settings import DEFAULT_PATIENCE, MAX_PATIENCE
 from guests.config.jobs import schedule_for
-from guests.config.maintenance import parse_length
 from guests.config.options import parse_network
-from guests.config.protection import DEFAULT_PATIENCE, MAX_PATIENCE
 
 Result = Mapping[str, object]
 
@@ -69,9 +70,9 @@ def _read_id(job: Job) -> int:
     return job.number("ID", 1, (1 << 32) - 1)
 
 
-def _read_transfer(job: Job) -> move.Transfer:
-    max_pause = job.parse_optional("--max-pause", parse_seconds) or move.DEFAULT_MAX_PAUSE
-    return move.Transfer(max_pause, job.parse_optional("--network", parse_network))
+def _read_transfer(job: Job) -> migration.Transfer:
+    max_pause = job.parse_optional("--max-pause", parse_seconds) or migration.DEFAULT_MAX_PAUSE
+    return migration.Transfer(max_pause, job.parse_optional("--network", parse_network))
 
 
 def _summarize(job: Job, result: Result, *notes: str) -> Result:
@@ -109,11 +110,11 @@ async def _shut_down(job: Job, session: Session) -> Result:
 
 async def _migrate(job: Job, session: Session) -> Result:
     vmid, node, online = _read_id(job), job.text("NODE"), job.has("--online")
-    return await move.migrate(session, vmid, node, _read_transfer(job), online=online, dry_run=job.dry_run)
+    return await migration.migrate(session, vmid, node, _read_transfer(job), online=online, dry_run=job.dry_run)
 
 
 async def _drain(job: Job, session: Session) -> Result:
-    result = await move.drain(session, job.text("NODE"), None, _read_transfer(job), dry_run=job.dry_run)
+    result = await drain_node(session, job.text("NODE"), None, _read_transfer(job), dry_run=job.dry_run)
     if remaining := summaries.describe_remaining(result):
         job.note(remaining)
         job.status = 1
@@ -123,39 +124,39 @@ async def _drain(job: Job, session: Session) -> Result:
 async def _take(job: Job, session: Session) -> Result:
     vmid, notes = _read_id(job), []
 
-    async def confirm(takeover: move.Takeover) -> None:
+    async def confirm(takeover: recovery.Takeover) -> None:
         """Require the checkbox for a copy. The user has already confirmed that the node is off."""
         if takeover.copy_time and not job.has("--use-replica"):
             text = f"only a replica is available, and it is {format_age(time.time() - takeover.copy_time)} old"
             raise UsageError(f"{text}; nothing was changed", 'select "Use the replica" to confirm')
         notes.append(summaries.describe_takeover(takeover, f"clusterctl guest start {vmid}"))
 
-    result = await move.take(session, vmid, job.text("--from"), job.text("--to"), confirm, dry_run=job.dry_run)
+    result = await recovery.take(session, vmid, job.text("--from"), job.text("--to"), confirm, dry_run=job.dry_run)
     return _summarize(job, result, *notes)
 
 
 async def _protect(job: Job, session: Session) -> Result:
     patience = job.optional_number("--grace-period", 1, MAX_PATIENCE) or DEFAULT_PATIENCE
     guest = await session.read_guest(_read_id(job))
-    result = await standby.protect(session, guest, patience, dry_run=job.dry_run)
+    result = await ha.protect(session, guest, patience, dry_run=job.dry_run)
     return _summarize(job, result, *summaries.describe_protection(result, guest.node))
 
 
 async def _unprotect(job: Job, session: Session) -> Result:
-    return await standby.unprotect(session, _read_id(job))
+    return await ha.unprotect(session, _read_id(job))
 
 
 async def _replicate(job: Job, session: Session) -> Result:
     schedule = job.parse_optional("--every", schedule_for)
-    return await standby.replicate(session, _read_id(job), job.text("NODE"), schedule, remove=job.has("--remove"))
+    return await replication.replicate(session, _read_id(job), job.text("NODE"), schedule, remove=job.has("--remove"))
 
 
 async def _suspend(job: Job, session: Session) -> Result:
-    return await maintenance.turn_on(session, job.parse("--for", parse_length))
+    return await ha_pause.turn_on(session, job.parse("--for", parse_length))
 
 
 async def _resume(_: Job, session: Session) -> Result:
-    return await maintenance.turn_off(session)
+    return await ha_pause.turn_off(session)
 
 
 WORKFLOWS: dict[str, Callable[[Job], Result]] = {

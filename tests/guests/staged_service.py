@@ -16,20 +16,14 @@ from typing import Any
 from guests.__main__ import main
 from guests.core import duties, timing
 from guests.qemu.launcher import Launcher
-from guests.service import (
-    activity,
-    arrival,
-    backups,
-    channels,
-    cold_start,
-    departure,
-    hanging,
-    inspection,
-    memory_transfer,
-    pacing,
-)
-from guests.service.copies import Copies
-from guests.service.disk_transfer import Sender
+from guests.service import activity, inspection
+from guests.service.backup import backups
+from guests.service.lifecycle import cold_start
+from guests.service.migration import incoming, memory_transfer, outgoing
+from guests.service.replication.replica_store import Copies
+from guests.service.storage import blocking_io
+from guests.service.transfer import connections, throttling
+from guests.service.transfer.disk_transfer import Sender
 
 NODE = Path(sys.argv[-1])
 
@@ -90,16 +84,16 @@ def limit_speed() -> None:
 
 def hold_back_filter() -> None:
     """Let all packets reach the ports of a transfer while the file `hold-filter` exists."""
-    accept_only = channels.accept_only
-    channels.accept_only = lambda *given: None if (NODE / "hold-filter").exists() else accept_only(*given)
+    accept_only = connections.accept_only
+    connections.accept_only = lambda *given: None if (NODE / "hold-filter").exists() else accept_only(*given)
 
 
 if __name__ == "__main__":
     hold(Sender, "attach", before="attach")
     hold(Sender, "mirror", after="mirrored")
     hold(Sender, "finish_mirrors", before="finish")
-    hold(departure._Departure, "_release_memory", before="switch")
-    hold(arrival, "commit", before="commit", after="committed")
+    hold(outgoing._Departure, "_release_memory", before="switch")
+    hold(incoming, "commit", before="commit", after="committed")
     hold_finish()
     hold_back_filter()
     keep_consoles()
@@ -108,5 +102,5 @@ if __name__ == "__main__":
     activity._PROGRESS_INTERVAL = 0.1
     memory_transfer.STEP, cold_start.LATE_STORAGE = 0.3, 3.0
     backups.INTERVAL, inspection.INTERVAL, inspection.BOOT_TIME = 1.0, 1.0, 5.0
-    hanging.BRIEF, hanging.LONG, pacing.PERIOD = 5.0, 15.0, 0.5
+    blocking_io.BRIEF, blocking_io.LONG, throttling.PERIOD = 5.0, 15.0, 0.5
     sys.exit(main())

@@ -13,7 +13,7 @@ from clusterd.cli.main import call
 from clusterd.client import ConfigRefused, Denied, UsageError
 from guests.admin import storage
 from guests.config.storage import Storages
-from guests.qemu import allowed, folders, image_import, images, paths
+from guests.qemu import allow_list, folders, image_import, images, paths
 from guests.qemu.volumes import Volumes
 from tests.guests.site import needs_qemu
 
@@ -34,26 +34,26 @@ def adopt(text: str, only_first: bool = False) -> tuple[list[str], list[str]]:
 
 
 def test_a_host_without_the_file_allows_only_the_default_storage(file: Path) -> None:
-    assert allowed.read_allowed(file) == [LOCAL]
+    assert allow_list.read_allowed(file) == [LOCAL]
 
 
 @pytest.mark.parametrize(
     "change", ["file", "directory", pytest.param("owner", marks=[pytest.mark.full, pytest.mark.needs("root")])]
 )
 def test_a_file_that_others_can_change_allows_nothing(file: Path, change: str) -> None:
-    allowed.write_allowed(file, ["/srv/a"])
+    allow_list.write_allowed(file, ["/srv/a"])
     if change == "owner":
         os.chown(file, 1, 1)
     else:
         (file if change == "file" else file.parent).chmod(0o775)
     with pytest.raises(ConfigRefused):
-        allowed.read_allowed(file)
+        allow_list.read_allowed(file)
 
 
 def test_the_configured_storages_of_this_node_are_allowed_and_printed(file: Path) -> None:
     text = "nfs: nas\nlvmthin: a\n\tvgname pve\n\tthinpool data\nzfspool: b\n\tpool r/d\nlvm: c\n\tvgname x\n\tnodes n2"
     reports, warnings = adopt(text)
-    assert allowed.read_allowed(file) == [LOCAL, "/mnt/pve/nas", "lvm:pve", "zfs:r/d"]
+    assert allow_list.read_allowed(file) == [LOCAL, "/mnt/pve/nas", "lvm:pve", "zfs:r/d"]
     assert ([line.split()[1] for line in reports], warnings) == (["/mnt/pve/nas", "lvm:pve", "zfs:r/d"], [])
 
 
@@ -63,7 +63,7 @@ def test_a_join_names_the_storages_that_are_not_allowed_and_allows_none(file: Pa
     storage.create_list()
     text = "dir: bad\n\tpath /etc\n" + "".join(f"nfs: nas{number}\n" for number in range(100))
     storage.show_unallowed(text, "n1", warnings.append)
-    assert allowed.read_allowed(file) == [LOCAL]
+    assert allow_list.read_allowed(file) == [LOCAL]
     assert "storage allow" not in warnings[0]
     assert warnings[1].endswith("clusterctl storage allow /mnt/pve/nas0")
     assert len(warnings) == 11
@@ -73,7 +73,7 @@ def test_a_join_names_the_storages_that_are_not_allowed_and_allows_none(file: Pa
 def test_only_the_first_upgrade_allows_anything(file: Path) -> None:
     adopt("", only_first=True)
     adopt("nfs: nas\n", only_first=True)
-    assert allowed.read_allowed(file) == [LOCAL]
+    assert allow_list.read_allowed(file) == [LOCAL]
 
 
 @pytest.mark.parametrize(
@@ -101,12 +101,12 @@ def test_only_the_first_upgrade_allows_anything(file: Path) -> None:
 )
 def test_a_directory_of_the_system_is_not_allowed(file: Path, path: str) -> None:
     _, warnings = adopt(f"dir: evil\n\tpath {path}\n")
-    assert (allowed.read_allowed(file), len(warnings)) == ([LOCAL], 1)
+    assert (allow_list.read_allowed(file), len(warnings)) == ([LOCAL], 1)
 
 
 @pytest.mark.parametrize("path", ["/srv", "/tank/vms", "/mnt/pve/a", "/var/lib/vz/b", "/home/anna/vms", "/opt/vms"])
 def test_the_usual_places_of_data_can_be_allowed(path: str) -> None:
-    assert not allowed.is_dangerous(path)
+    assert not allow_list.is_dangerous(path)
 
 
 def test_a_place_is_allowed_and_withdrawn(file: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
@@ -118,7 +118,7 @@ def test_a_place_is_allowed_and_withdrawn(file: Path, monkeypatch: pytest.Monkey
     for line in ("/etc", "nas", "/srv/a --socket /lab/n1/clusterd.sock"):
         with pytest.raises(UsageError):
             call(["storage", "allow", *line.split()])
-    assert allowed.read_allowed(file) == ["/srv/guests", "lvm:pve"]
+    assert allow_list.read_allowed(file) == ["/srv/guests", "lvm:pve"]
 
 
 def test_an_import_writes_only_to_an_allowed_storage(tmp_path: Path) -> None:

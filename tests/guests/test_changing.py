@@ -22,7 +22,7 @@ from guests.config.editing import list_identities
 from guests.config.guest_file import guest_path
 from guests.qemu.starter import execute_once
 from tests.guests.site import Site, needs_qemu
-from tests.guests.test_standby import lose
+from tests.guests.test_ha_and_replication import lose
 from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.full, needs_qemu]

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from clusterd.client import ConfigRefused, Failed
 from guests.config import jobs
 from guests.config.guest_file import snapshot_names
+from guests.config.ha_settings import Protection, parse_protection
 from guests.config.machine import Startup, parse_machine
 from guests.config.options import Route, choose_address, read_mac_prefix, read_number_range, read_route, read_workers
-from guests.config.protection import Protection, parse_protection
 from guests.config.storage import Storage, Storages
 from guests.qemu.command_line import Descriptors, guest_arguments
 from guests.qemu.tap import Tap

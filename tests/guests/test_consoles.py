@@ -23,7 +23,7 @@ from clusterd.control import sockets
 from guests.cluster.console_socket import socket_path
 from guests.config.guest_file import guest_path
 from guests.qemu.paths import HostPaths
-from guests.service import screen
+from guests.service.console import web_relay
 from guests.service.host import Host
 from tests.clusterd.conftest import ServedNode, serve  # noqa: F401
 from tests.clusterd.web.browser import ORIGIN, Browser, FakeUsers
@@ -56,7 +56,7 @@ class Service:
 
     async def _serve(self) -> None:
         async with self.host.cluster:
-            self.host.spawn(screen.serve(self.host, self.node.path))
+            self.host.spawn(web_relay.serve(self.host, self.node.path))
             await asyncio.to_thread(self._stop.wait)
 
     async def _execute(self, command: str, arguments: Any = None, descriptor: int = -1) -> Any:
@@ -131,7 +131,7 @@ def test_a_qemu_is_read_at_a_limited_rate(service: Service, monkeypatch: pytest.
 def test_a_long_paste_reaches_a_serial_port_whole(
     service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("guests.service.console._KEYS", 4096)  # fewer connections
+    monkeypatch.setattr("guests.service.console.serial._KEYS", 4096)  # fewer connections
     typed = os.urandom(200_000)
     with sockets.listen(str(tmp_path / "serial0")) as port, service.open("console") as browser:
         assert browser.receive_json()["node"] == "n1"
@@ -167,7 +167,7 @@ def test_the_service_does_not_trust_the_web_service(service: Service, credential
 
 
 def test_other_local_users_get_no_answer(service: Service, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(screen, "peer_of", lambda _: SimpleNamespace(uid=os.geteuid() + 54321))
+    monkeypatch.setattr(web_relay, "peer_of", lambda _: SimpleNamespace(uid=os.geteuid() + 54321))
     assert service.ask() == {}
 
 

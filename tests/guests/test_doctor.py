@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from guests.admin import doctor
-from guests.qemu import allowed, paths
+from guests.qemu import allow_list, paths
 from guests.qemu.paths import HostPaths
 from tests.clusterd.admin.doctor.rows import shown
 
@@ -20,7 +20,7 @@ def facts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """Return a healthy node n1, on which guest 100 runs with a disk in `disks`."""
     monkeypatch.setattr(paths, "ALLOWED", tmp_path / "allowed")
     monkeypatch.setattr(HostPaths, "run", tmp_path / "run")
-    allowed.write_allowed(paths.ALLOWED, [str(tmp_path / "disks")])
+    allow_list.write_allowed(paths.ALLOWED, [str(tmp_path / "disks")])
     for folder in ("disks/images/100", "run/100"):
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / "disks/images/100/a.qcow2").touch()

@@ -10,7 +10,7 @@ import pytest
 from clusterd.cli.main import main
 from guests.config.counter import counter_disk
 from tests.guests.site import Site, needs_qemu
-from tests.guests.test_standby import lose
+from tests.guests.test_ha_and_replication import lose
 from tests.harness.examples import command_lines, example
 from tests.harness.waiting import wait_until
 

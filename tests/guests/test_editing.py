@@ -11,10 +11,10 @@ import pytest
 
 from guests.cluster.reports import GuestState, Report, decode_report
 from guests.config import editing
+from guests.config.affinity import parse_rule
 from guests.config.backup_plan import BackupPlan
 from guests.config.guest_file import read_keys
 from guests.config.machine import parse_machine
-from guests.config.placement import parse_rule
 from guests.qemu.command_line import Descriptors, guest_arguments
 from guests.qemu.tap import Tap
 from guests.qemu.volumes import Image

@@ -27,16 +27,16 @@ from guests.cluster import console_socket, reports
 from guests.cluster.reports import GuestState, Report, Trouble
 from guests.cluster.tree import Guest
 from guests.config.guest_file import renumbering_lock
+from guests.config.ha_settings import Protection, parse_protection
 from guests.config.options import Route
-from guests.config.protection import Protection, parse_protection
 from guests.core.planned_work import PlannedWork
-from guests.fencing.guard import UNIT
+from guests.fencing.fencer import UNIT
 from guests.qemu import quiescing
 from guests.qemu.paths import HostPaths, Process
 from guests.qemu.starter import Launch
-from guests.service.arrival import Arrival
-from guests.service.changed_blocks import bitmap_name
-from guests.service.copies import Copy
+from guests.service.migration.incoming import Arrival
+from guests.service.replication.replica_store import Copy
+from guests.service.transfer.dirty_bitmaps import bitmap_name
 from tests.guests import recording_service
 from tests.guests.recording_service import describe_parameters, describe_shape
 from tests.guests.site import NODES, Site, needs_qemu

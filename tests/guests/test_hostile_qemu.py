@@ -24,7 +24,7 @@ from guests.qemu.limits import compute_limits
 from guests.qemu.monitor import Monitor, QemuGone, QemuRefused
 from guests.qemu.paths import HostPaths, Process
 from guests.qemu.volumes import Image
-from guests.service.disk_transfer import read_nodes, read_sizes
+from guests.service.transfer.disk_transfer import read_nodes, read_sizes
 from tests.harness.waiting import wait_until
 
 MIB, GIB = 1 << 20, 1 << 30

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from guests.config.protection import Protection
+from guests.config.ha_settings import Protection
 from guests.core.majority import find_quorum_obstacles, has_majority
 from guests.core.planned_work import PlannedWork
 from guests.core.timing import Absences, Isolation

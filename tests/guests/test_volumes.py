@@ -12,7 +12,7 @@ from guests.config.storage import Storages
 from guests.qemu import volumes as module
 from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Unavailable, Volumes
-from guests.service.copies import Copies, Copy
+from guests.service.replication.replica_store import Copies, Copy
 from tests.guests.site import needs_qemu
 
 pytestmark = [pytest.mark.system, needs_qemu]

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from guests.service.channels import PORTS
+from guests.service.transfer.connections import PORTS
 
 needs_root = pytest.mark.needs("root")
 _SO_RCVBUFFORCE, _ETH_P_IP = 33, 0x0800

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant
 
-TIMING, PLANNED, RELAXING = "guests/core/timing.py", "guests/core/planned_work.py", "guests/service/relaxing.py"
+TIMING, PLANNED, RELAXING = "guests/core/timing.py", "guests/core/planned_work.py", "guests/service/ha/planned_work.py"
 SERVICES = "test:guests/service/test_planned_work.py"
 TAKEN = "story:test_a_guest_is_restarted_after_its_node_has_killed_it"
 NEVER_RETURNS = "story:test_a_node_that_never_returns_from_its_restart_loses_its_guest"
@@ -176,7 +176,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "mark-read-before-the-majority",
-        "guests/service/takeover.py",
+        "guests/service/ha/failover.py",
         "host.planned, asked, majority_ring",
         "host.planned, boot_time(), majority_ring",
         "V1",
@@ -213,7 +213,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "mark-read-from-an-old-tree",
-        "guests/service/takeover.py",
+        "guests/service/ha/failover.py",
         "await tree.require_guest(cluster, vmid), await",
         "await tree.require_guest(cluster, vmid, linearizable=False), await",
         "V1",
@@ -294,7 +294,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "maintenance-waits-for-no-guard",
-        "guests/admin/maintenance.py",
+        "guests/admin/ha_pause.py",
         'failures = await _update_guards(session, "is paused")',
         "failures = {}",
         "V2",
@@ -303,7 +303,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "maintenance-despite-an-armed-guard",
-        "guests/admin/maintenance.py",
+        "guests/admin/ha_pause.py",
         "        if pending:\n",
         "        if False:\n",
         "V2",
@@ -312,7 +312,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "maintenance-ends-unconfirmed",
-        "guests/admin/maintenance.py",
+        "guests/admin/ha_pause.py",
         'failures = await _update_guards(session, "is armed")',
         "failures = {}",
         "V2",
@@ -321,21 +321,21 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "new-guard-needs-no-majority",
-        "guests/fencing/guard.py",
+        "guests/fencing/fencer.py",
         "while not guard.ask():",
         "while False:",
         "V1",
         "The replacement of a guard restarts the patience of its guests.",
-        harness="test:guests/fencing/test_guard.py::test_a_guard_is_not_replaced_without_a_majority",
+        harness="test:guests/fencing/test_fencer.py::test_a_guard_is_not_replaced_without_a_majority",
     ),
     Mutant(
         "guard-keeps-the-votes-of-its-ring",
-        "guests/fencing/guard.py",
+        "guests/fencing/fencer.py",
         '(verdict["ring_id"], verdict["votes"])',
         'verdict["ring_id"]',
         "V2",
         "Guests die when another node gives up its vote.",
-        harness="test:guests/fencing/test_guard.py::test_the_guard_notices_at_once_that_a_node_has_given_up_its_vote",
+        harness="test:guests/fencing/test_fencer.py::test_the_guard_notices_at_once_that_a_node_has_given_up_its_vote",
     ),
     Mutant(
         "moved-to-a-closed-node",

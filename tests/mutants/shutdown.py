@@ -88,7 +88,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "shutdown-guest-ignores-its-turn",
-        "guests/service/shutdown.py",
+        "guests/service/lifecycle/cluster_shutdown.py",
         ' and rank_of(instance.text) >= state["turn"]:',
         ":",
         "P2",
@@ -97,7 +97,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "shutdown-guest-gets-no-time",
-        "guests/service/shutdown.py",
+        "guests/service/lifecycle/cluster_shutdown.py",
         "                await press_until_off(activity, instance, startup_of(instance.text).down)\n",
         "                await instance.execute('system_powerdown')\n",
         "P2",
@@ -107,7 +107,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "shutdown-guest-outlasts-the-deadline",
-        "guests/service/shutdown.py",
+        "guests/service/lifecycle/cluster_shutdown.py",
         'if state["late"] and instance',
         "if False and instance",
         "P2",

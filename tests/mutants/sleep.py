@@ -247,12 +247,12 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "protection-misses-a-new-sleep",
-        "guests/service/protecting.py",
+        "guests/service/ha/add_remove.py",
         "    change.conditions |= {sleep_path(name): 0 for name in awake}\n",
         "",
         "Z1",
         "A guest is protected after the last check of `node sleep`.",
-        harness="test:guests/service/test_protecting.py::"
+        harness="test:guests/service/test_ha_add_remove.py::"
         "test_no_guest_is_protected_if_a_node_begins_to_sleep_after_the_checks",
     ),
     Mutant(

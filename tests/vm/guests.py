@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-from guests.config.protection import DEFAULT_PATIENCE
+from guests.config.ha_settings import DEFAULT_PATIENCE
 from guests.core.timing import MARGIN
 from tests.vm.__main__ import run_on_both, wait_for
 from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines

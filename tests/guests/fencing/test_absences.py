@@ -8,7 +8,7 @@ import pytest
 
 from clusterd.client import NoQuorum
 from guests.cluster.majority import require_majority
-from guests.config.protection import Protection
+from guests.config.ha_settings import Protection
 from guests.core.majority import find_quorum_obstacles
 from guests.core.planned_work import PlannedWork
 from guests.core.timing import MARGIN, Absences, Isolation

@@ -27,15 +27,16 @@ from clusterd.paths import REPLICATION_JOBS
 from guests.cluster.tree import File
 from guests.config import jobs
 from guests.config.guest_file import guest_path
-from guests.config.protection import Protection, parse_protection, protection_path
+from guests.config.ha_settings import Protection, parse_protection, protection_path
 from guests.core.majority import has_majority
-from guests.fencing.guard import Guard
+from guests.fencing.fencer import Guard
 from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.starter import Launch
-from guests.service import operations, power
+from guests.service import operations
 from guests.service.activity import Caller
-from guests.service.copies import Copy
 from guests.service.host import Host
+from guests.service.lifecycle import power
+from guests.service.replication.replica_store import Copy
 from guests.service.supervisor import Supervisor
 from tests.guests.service.fake_cluster import FakeCluster, FakeDaemon, Hooks
 from tests.guests.service.fake_qemu import FakeQemu
@@ -327,13 +328,13 @@ class Rack:
             "guests.qemu.volumes.run_program": lambda *_: "",  # qemu-img leaves a new image empty
             "guests.fencing.watchdog.find_obstacle": lambda: _node.get().watchdog,
             "guests.fencing.watchdog.is_virtual": lambda: _node.get().is_virtual,
-            "guests.service.guarding.run_program": lambda *words: _node.get().systemctl(*words[1:]),
-            "guests.service.relaxing.run_program": lambda *words: _node.get().systemctl(*words[1:]),
+            "guests.service.ha.fencer_control.run_program": lambda *words: _node.get().systemctl(*words[1:]),
+            "guests.service.ha.planned_work.run_program": lambda *words: _node.get().systemctl(*words[1:]),
             "guests.service.host.available_memory": lambda: _node.get().memory,
-            "guests.service.channels.listen": unconnected,
-            "guests.service.channels._bind": unconnected,
-            "guests.service.channels.connect": ignore,
-            "guests.service.channels.accept_memory": connect,
+            "guests.service.transfer.connections.listen": unconnected,
+            "guests.service.transfer.connections._bind": unconnected,
+            "guests.service.transfer.connections.connect": ignore,
+            "guests.service.transfer.connections.accept_memory": connect,
         }.items():
             patch.setattr(name, stand_in)
 

@@ -8,9 +8,9 @@ import pytest
 
 from clusterd.client import NoDaemon, NoQuorum, OutcomeUnknown, Timeout
 from guests.qemu.paths import HostPaths, read_record, write_record
-from guests.service import cold_start, power
-from guests.service.boot_list import read_boot_list, write_boot_list
-from guests.service.cold_start import start_after_boot
+from guests.service.lifecycle import cold_start, power
+from guests.service.lifecycle.boot_list import read_boot_list, write_boot_list
+from guests.service.lifecycle.cold_start import start_after_boot
 from tests.guests.service.rack import SHARED, Rack, raising
 
 

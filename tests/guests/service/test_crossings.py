@@ -13,19 +13,22 @@ import pytest
 from clusterd.client import Conflict, Failed
 from clusterd.paths import away_path, backup_plan_path, hold_path, rule_path
 from guests.admin.renaming import rename_storage
+from guests.config.affinity import Rule
 from guests.config.backup_plan import BackupPlan
 from guests.config.guest_file import guest_path
+from guests.config.ha_settings import protection_path
 from guests.config.machine import LEVEL
-from guests.config.placement import Rule
-from guests.config.protection import protection_path
 from guests.qemu.archive import Backup
-from guests.service import backups, cloning, creation, power, protecting, replication, settings, takeover
-from guests.service.renumbering import renumber
-from guests.service.snapshot import current_keys
+from guests.service.backup import backups
+from guests.service.ha import add_remove, failover
+from guests.service.lifecycle import clone, create_destroy, power, settings
+from guests.service.lifecycle.renumber import renumber
+from guests.service.replication import updates
+from guests.service.storage.disk_copy import current_keys
 from guests.service.supervisor import Supervisor
 from tests.guests.service.rack import LOCAL, SHARED, Rack
+from tests.guests.service.test_inspection import problems
 from tests.guests.service.test_migration import ONLINE, move
-from tests.guests.service.test_promises import problems
 from tests.guests.service.test_renaming import run, texts
 
 
@@ -80,7 +83,7 @@ def test_a_new_guest_inherits_nothing_from_one_whose_file_was_removed(rack: Rack
     before = texts(rack)
     for place in (protection_path, hold_path, away_path, rule_path, backup_plan_path):
         rack.put(place(100), "nodes: 3\n")
-    rack.n1.call(creation.define, {"kvm": "0"}, {})
+    rack.n1.call(create_destroy.define, {"kvm": "0"}, {})
     assert texts(rack).keys() - before.keys() == {guest_path("n1", 100)}
 
 
@@ -117,17 +120,17 @@ def test_the_base_of_local_clones_is_not_replicated(rack: Rack) -> None:
     """Another node could take it and change it, and it would replace the clones' base when it returns."""
     add_clone(rack, "local")
     with pytest.raises(Conflict, match=r"linked clones \(VM 101\)"):
-        rack.n1.call(replication.replicate, "n2", None)
+        rack.n1.call(updates.replicate, "n2", None)
 
 
 def test_no_clone_is_linked_to_a_replicated_disk(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
     async def copy_nothing(*_: object) -> None: ...
 
-    monkeypatch.setattr(cloning, "copy_volumes", copy_nothing)
+    monkeypatch.setattr(clone, "copy_volumes", copy_nothing)
     rack.add_guest("template: 1", storage="local")
-    assert rack.n1.call(cloning.clone, 101, None, False, None)["linked"] == ["scsi0"]
+    assert rack.n1.call(clone.clone, 101, None, False, None)["linked"] == ["scsi0"]
     rack.add_job("n2")
-    assert rack.n1.call(cloning.clone, 102, None, False, None)["linked"] == []
+    assert rack.n1.call(clone.clone, 102, None, False, None)["linked"] == []
 
 
 @pytest.mark.parametrize("dry_run", [False, True])
@@ -136,7 +139,7 @@ def test_a_running_guest_does_not_migrate_to_a_node_that_would_build_older_hardw
 ) -> None:
     rack.add_guest()
     rack.n1.call(power.start)
-    monkeypatch.setattr("guests.service.arrival.LEVEL", LEVEL - 1)
+    monkeypatch.setattr("guests.service.migration.incoming.LEVEL", LEVEL - 1)
     with pytest.raises(Conflict):
         move(rack, replace(ONLINE, dry_run=dry_run))
     assert (rack.owner(), rack.n1.condition()) == ("n1", "running")
@@ -145,7 +148,7 @@ def test_a_running_guest_does_not_migrate_to_a_node_that_would_build_older_hardw
 def test_a_node_that_a_rule_forbids_does_not_count_for_protection(rack: Rack) -> None:
     rack.add_guest()
     rack.put(rule_path(100), Rule(nodes=("n1", "n3")).text)
-    assert rack.n1.call(protecting.protect, 10, True)["nodes"] == ["n3"]
+    assert rack.n1.call(add_remove.protect, 10, True)["nodes"] == ["n3"]
 
 
 def test_a_protected_guest_gets_no_disk_that_only_its_node_has(rack: Rack) -> None:
@@ -166,7 +169,7 @@ def test_a_pending_disk_of_a_replicated_guest_is_explained(rack: Rack) -> None:
     assert "replication stops" in rack.n1.warnings[0]
     rack.cut(rack.n1)
     with pytest.raises(Failed) as refusal:
-        rack.n2.call(takeover.take, "n1", None)
+        rack.n2.call(failover.take, "n1", None)
     assert f"fs edit {guest_path('n1', 100)}" in refusal.value.hint and LOCAL not in refusal.value.message
 
 
@@ -184,7 +187,7 @@ def test_the_disk_of_a_running_guest_is_not_imported(rack: Rack) -> None:
 def test_a_guest_with_a_tab_in_its_file_is_backed_up_and_cloned(rack: Rack) -> None:
     rack.put(guest_path("n1", 100), "description: one\ttwo\n")
     rack.n1.call(backups.back_up, "shared", False)
-    rack.n1.call(cloning.clone, 101, None, False, None)
+    rack.n1.call(clone.clone, 101, None, False, None)
     assert "one\ttwo" in rack.file(101).text
 
 

@@ -8,13 +8,14 @@ from typing import Any
 import pytest
 
 from clusterd.paths import MAINTENANCE_WINDOW, maintenance_path, rule_path
-from guests.admin import evacuation, standby
+from guests.admin import evacuation, ha
 from guests.admin.ha_status import read_ha_status
 from guests.admin.session import Session
-from guests.config.maintenance import Window
-from guests.config.placement import Rule
+from guests.config.affinity import Rule
+from guests.config.ha_pause import Window
 from guests.core.timing import MARGIN
-from guests.service import boot_list, inspection, power
+from guests.service import inspection
+from guests.service.lifecycle import boot_list, power
 from tests.guests.service.rack import Rack
 
 
@@ -90,7 +91,7 @@ def test_ha_add_warns_of_a_replica_before_it_acts(rack: Rack, storage: str) -> N
     earlier_warnings: list[str] = []
     rack.n1.daemon.hooks["commit"] = lambda: earlier_warnings.extend(report.warnings)
 
-    result = rack.n3.run(standby.protect(session, rack.n3.run(session.read_guest(100)), 10, dry_run=False))
+    result = rack.n3.run(ha.protect(session, rack.n3.run(session.read_guest(100)), 10, dry_run=False))
 
     assert rack.mark() is not None
     assert result["automatic"] == (storage == "shared")

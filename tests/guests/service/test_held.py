@@ -6,8 +6,8 @@ import pytest
 
 from clusterd.client import Conflict
 from clusterd.paths import hold_path
-from guests.service import creation, power
-from guests.service.cold_start import start_after_boot
+from guests.service.lifecycle import create_destroy, power
+from guests.service.lifecycle.cold_start import start_after_boot
 from tests.guests.service.rack import Rack
 
 HOLD = hold_path(100)
@@ -44,7 +44,7 @@ def test_a_held_guest_cannot_be_destroyed(rack: Rack) -> None:
     rack.add_guest()
     rack.put(HOLD, "held")
     with pytest.raises(Conflict, match="restored from a backup"):
-        rack.n1.call(creation.destroy, rack.file().revision)
+        rack.n1.call(create_destroy.destroy, rack.file().revision)
 
 
 def test_a_start_releases_only_its_own_guest(rack: Rack) -> None:

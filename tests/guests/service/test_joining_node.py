@@ -7,7 +7,7 @@ import pytest
 from clusterd.client import Conflict
 from guests.cluster import tree
 from guests.core.duties import MISSING_FILE_TIMEOUT
-from guests.service import power
+from guests.service.lifecycle import power
 from tests.guests.service.rack import Rack
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, OutcomeUnknown
-from guests.config.protection import Protection
-from guests.service import power
-from guests.service.departure import MigrationOptions, migrate
+from guests.config.ha_settings import Protection
+from guests.service.lifecycle import power
+from guests.service.migration.outgoing import MigrationOptions, migrate
 from tests.guests.service.rack import LOCAL, UUID, Rack, raising
 
 ONLINE = MigrationOptions(online=True, max_pause=1.0, dry_run=False)

@@ -11,9 +11,9 @@ from clusterd.paths import away_path, maintenance_path
 from guests.admin import evacuation
 from guests.admin.session import Session
 from guests.cluster.reports import Trouble
-from guests.service import creation, power
 from guests.service.activity import Busy
-from guests.service.takeover import take
+from guests.service.ha.failover import take
+from guests.service.lifecycle import create_destroy, power
 from tests.guests.service.rack import Node, Rack, raising
 from tests.guests.service.test_migration import DISK, move, outcome, start_guest
 
@@ -47,7 +47,7 @@ def end(rack: Rack, name: str) -> list[tuple[str, str, bool]]:
 
 
 def create(node: Node) -> None:
-    node.call(creation.define, {}, {})
+    node.call(create_destroy.define, {}, {})
 
 
 def test_no_guest_moves_to_a_node_in_maintenance(rack: Rack) -> None:
@@ -149,7 +149,7 @@ def test_a_guest_that_could_not_return_returns_the_next_time(rack: Rack) -> None
 def test_a_destroyed_guest_leaves_no_home_for_the_next_one_with_its_number(rack: Rack) -> None:
     rack.add_guest()
     rack.put(away_path(100), "home: 2")
-    rack.n1.call(creation.destroy, rack.file().revision)
+    rack.n1.call(create_destroy.destroy, rack.file().revision)
     assert away_path(100) not in rack.cluster.tree
 
 
@@ -168,7 +168,7 @@ def test_a_guest_that_is_only_busy_is_not_stopped(rack: Rack, monkeypatch: pytes
 
     start_guest(rack)
     rack.n1.qemus["100"].shutdown_takes = 1.0
-    monkeypatch.setattr("guests.admin.move._move_away", refuse)
+    monkeypatch.setattr("guests.admin.drain._move_away", refuse)
     assert (begin(rack, "n1", stop=True), rack.n1.condition()) == ([("stays", "n1", True)], "running")
 
 

@@ -10,16 +10,18 @@ import pytest
 
 from clusterd.client import Conflict, Failed, NoDaemon, NoQuorum, OutcomeUnknown
 from clusterd.paths import MAINTENANCE_WINDOW
-from guests.admin import evacuation, maintenance, planned_restart
+from guests.admin import evacuation, ha_pause, planned_restart
 from guests.admin.planned_restart import check_other_guests
 from guests.admin.session import Session
 from guests.config.guest_file import read_keys
-from guests.config.maintenance import Window
-from guests.config.protection import Protection, parse_protection, protection_path
+from guests.config.ha_pause import Window
+from guests.config.ha_settings import Protection, parse_protection, protection_path
 from guests.core.planned_work import RESTART, SETTLE
 from guests.core.timing import MARGIN
-from guests.fencing.guard import boot_time
-from guests.service import boot_list, power, protecting, recovery, relaxing, takeover
+from guests.fencing.fencer import boot_time
+from guests.service import reattach
+from guests.service.ha import add_remove, failover, planned_work
+from guests.service.lifecycle import boot_list, power
 from tests.guests.service.rack import Node, Rack, raising
 
 USUAL = 10 + MARGIN
@@ -37,13 +39,13 @@ def supervise(*nodes: Node) -> None:
 
 
 def update_guard(node: Node, restart: bool = False) -> Any:
-    return node.run(relaxing.update_guard(node.host, node.user, restart))
+    return node.run(planned_work.update_guard(node.host, node.user, restart))
 
 
 def plan_restart(rack: Rack) -> None:
     """Plan a restart of n1 without a supervisor, so that a test can disturb the mark's write."""
     rack.n1.host.set_planned(rack.n1.host.planned.with_restart(1, boot_time()))
-    rack.n1.run(relaxing.change_mark(rack.n1.host, 100))
+    rack.n1.run(planned_work.change_mark(rack.n1.host, 100))
 
 
 def open_window(rack: Rack, seconds: int) -> None:
@@ -122,7 +124,7 @@ def test_the_guard_is_armed_again_soon_after_the_new_daemon_has_a_majority(rack:
     plan_restart(rack)
     rack.n1.daemon.pid += 1
     rack.n1.restart_service()
-    rack.n1.run(recovery.adopt(rack.n1.host))
+    rack.n1.run(reattach.adopt(rack.n1.host))
     supervise(rack.n1)
     rack.wait(SETTLE - 1)
     assert rack.mark().relaxed
@@ -134,12 +136,12 @@ def test_a_takeover_waits_for_the_mark_and_names_a_way_out(rack: Rack) -> None:
     rack.start_protected()
     plan_restart(rack)
     assert condition_when_cut_off(rack, USUAL + 1) == "running"
-    rack.n2.run(takeover.restart_here(rack.n2.host, 100))
+    rack.n2.run(failover.restart_here(rack.n2.host, 100))
     with pytest.raises(Conflict, match="n1 may still be running") as refusal:
-        rack.n2.call(takeover.take, "n1", None)
+        rack.n2.call(failover.take, "n1", None)
     assert rack.owner() == "n1" and f"fs rm {protection_path(100)}" in refusal.value.hint
     del rack.cluster.tree[protection_path(100)]
-    assert not rack.n2.call(takeover.take, "n1", None)["fenced"]
+    assert not rack.n2.call(failover.take, "n1", None)["fenced"]
 
 
 def test_a_takeover_does_not_rely_on_a_read_from_before_the_absence(rack: Rack) -> None:
@@ -151,7 +153,7 @@ def test_a_takeover_does_not_rely_on_a_read_from_before_the_absence(rack: Rack) 
         rack.clock.now += USUAL + 1
 
     rack.n2.daemon.hooks["status"] = stall
-    rack.n2.run(takeover.restart_here(rack.n2.host, 100))
+    rack.n2.run(failover.restart_here(rack.n2.host, 100))
     assert rack.owner() == "n1"
 
 
@@ -162,13 +164,13 @@ def test_a_takeover_sees_a_mark_that_its_node_has_not_received_yet(rack: Rack) -
     assert condition_when_cut_off(rack, USUAL + 1) == "running"
     rack.n2.daemon.own_tree = unmarked
     with pytest.raises(Conflict, match="n1 may still be running"):
-        rack.n2.call(takeover.take, "n1", None)
+        rack.n2.call(failover.take, "n1", None)
 
 
 def test_a_new_patience_removes_the_mark_only_with_an_armed_guard(rack: Rack) -> None:
     rack.start_protected()
     plan_restart(rack)
-    rack.n1.call(protecting.protect, 20, False)
+    rack.n1.call(add_remove.protect, 20, False)
     assert rack.mark() == Protection(20, 1) and condition_when_cut_off(rack, 20 + 2) == "killed"
 
 
@@ -178,7 +180,7 @@ def test_a_mark_that_was_removed_by_hand_arms_the_guard_until_it_is_back(rack: R
     rack.set_mark(10, node=1)
     rack.n1.daemon.hooks["commit"] = raising(NoQuorum(""))
     with pytest.raises(NoQuorum):
-        rack.n1.run(relaxing.change_mark(rack.n1.host, 100))
+        rack.n1.run(planned_work.change_mark(rack.n1.host, 100))
     assert condition_when_cut_off(rack) == "killed"
 
 
@@ -199,7 +201,7 @@ def test_a_busy_guest_is_reported(rack: Rack) -> None:
 
     async def update_meanwhile() -> Any:
         async with rack.n1.host.occupy(100, "it is moving"):
-            return await relaxing.update_guard(rack.n1.host, rack.n1.user, True)
+            return await planned_work.update_guard(rack.n1.host, rack.n1.user, True)
 
     assert rack.n1.run(update_meanwhile()) == {"pending": [100]}
 
@@ -216,9 +218,9 @@ def test_the_daemon_is_not_restarted_while_a_guest_lacks_its_mark(rack: Rack, mo
 def test_maintenance_on_and_off_return_when_the_guard_has_followed(rack: Rack) -> None:
     rack.start_protected()
     supervise(rack.n1)
-    command(rack, maintenance.turn_on, 600)
+    command(rack, ha_pause.turn_on, 600)
     assert rack.n1.host.running(100).relaxed_until > boot_time()
-    command(rack, maintenance.turn_off)
+    command(rack, ha_pause.turn_off)
     assert rack.mark() == Protection(10, 1)
 
 
@@ -226,7 +228,7 @@ def test_maintenance_fails_if_a_guest_would_still_be_fenced(rack: Rack) -> None:
     rack.start_protected()
     keep_busy(rack)
     with pytest.raises(Failed, match=r"n1: .*busy with VM 100"):
-        command(rack, maintenance.turn_on, 600)
+        command(rack, ha_pause.turn_on, 600)
 
 
 def test_no_restart_is_confirmed_if_the_guard_may_be_an_old_one(rack: Rack) -> None:
@@ -241,7 +243,7 @@ def test_a_restart_by_systemd_is_planned_but_a_stop_is_not(rack: Rack, job: str,
     rack.start_protected()
     supervise(rack.n1)
     rack.n1.jobs = f"12 clusterd.service {job} waiting\n"
-    rack.n1.run(relaxing.plan_restart_of_systemd(rack.n1.host))
+    rack.n1.run(planned_work.plan_restart_of_systemd(rack.n1.host))
     assert condition_when_cut_off(rack) == condition
 
 
@@ -251,7 +253,7 @@ def test_a_window_ends_by_itself_although_the_service_restarts(rack: Rack) -> No
     open_window(rack, 20)
     rack.wait(10)
     rack.n1.restart_service()
-    rack.n1.run(recovery.adopt(rack.n1.host))
+    rack.n1.run(reattach.adopt(rack.n1.host))
     supervise(rack.n1)
     rack.wait(9)
     assert rack.mark().relaxed and MAINTENANCE_WINDOW in rack.cluster.tree
@@ -262,7 +264,7 @@ def test_a_window_ends_by_itself_although_the_service_restarts(rack: Rack) -> No
 def test_a_window_counts_from_before_it_was_read(rack: Rack) -> None:
     rack.put(MAINTENANCE_WINDOW, Window(20, 0).text)
     rack.n1.daemon.hooks["status"] = lambda: setattr(rack.clock, "now", rack.clock.now + 21)
-    rack.n1.run(relaxing.read_plans(rack.n1.host))
+    rack.n1.run(planned_work.read_plans(rack.n1.host))
     assert rack.n1.host.planned.is_overdue(boot_time())
 
 

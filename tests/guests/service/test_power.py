@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from clusterd.client import Conflict, Failed, NoQuorum
-from guests.config.protection import Protection
-from guests.service import power
-from guests.service.creation import destroy
+from guests.config.ha_settings import Protection
+from guests.service.lifecycle import power
+from guests.service.lifecycle.create_destroy import destroy
 from tests.guests.service.rack import Rack
 
 

@@ -12,8 +12,10 @@ from clusterd.client import Conflict, NoQuorum, NotFound, UsageError
 from clusterd.config.storage_file import read_sections
 from clusterd.paths import hold_path
 from guests.admin.renaming import rename_storage, renumber_guest
-from guests.service import departure, operations, power
-from guests.service.renumbering import renumber
+from guests.service import operations
+from guests.service.lifecycle import power
+from guests.service.lifecycle.renumber import renumber
+from guests.service.migration import outgoing
 from tests.guests.service.rack import LOCAL, SHARED, Rack, raising
 
 NEW = "local:105/vm-105-disk-0.raw"
@@ -155,4 +157,4 @@ def test_a_guest_is_not_moved_to_whatever_storage_has_the_old_name_now(rack: Rac
     guest, storages = rack.n1.run(host.require_own(100)), rack.n1.run(host.read_storages())
     assert SHARED not in guest.text and rack.n1.condition() == "running"
     with pytest.raises(Conflict, match="storage of scsi0"):
-        rack.n1.run(departure.read_local_disks(host, guest, storages))
+        rack.n1.run(outgoing.read_local_disks(host, guest, storages))

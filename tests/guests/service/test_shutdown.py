@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from clusterd.control.codes import MAX_STOP_RANK, STOP_RANK_KEY
-from guests.config.protection import Protection
-from guests.service import cold_start, power
+from guests.config.ha_settings import Protection
+from guests.service.lifecycle import cold_start, power
 from tests.guests.service.rack import Rack
 from tests.guests.service.test_migration import begin, outcome, start_guest
 

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from guests.config.protection import Protection
-from guests.service import power, recovery
-from guests.service.arrival import Arrival
-from guests.service.departure import MigrationOptions, migrate
+from guests.config.ha_settings import Protection
+from guests.service import reattach
+from guests.service.lifecycle import power
+from guests.service.migration.incoming import Arrival
+from guests.service.migration.outgoing import MigrationOptions, migrate
 from tests.guests.service.fake_qemu import FakeQemu
 from tests.guests.service.rack import Rack
 
@@ -15,7 +16,7 @@ from tests.guests.service.rack import Rack
 def stall_cleanup(rack: Rack) -> FakeQemu:
     qemu = rack.n1.qemus["100"]
     qemu.stalls = "query-jobs"
-    rack.n1.spawn(recovery.recover(rack.n1.host, 100))
+    rack.n1.spawn(reattach.recover(rack.n1.host, 100))
     rack.wait(0.1)
     return qemu
 

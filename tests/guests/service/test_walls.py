@@ -9,18 +9,21 @@ from pathlib import Path
 import pytest
 
 from clusterd.client import ClientError, ConfigRefused
-from guests.cluster.orphans import read_takers
+from guests.cluster.recovery_nodes import read_takers
 from guests.cluster.tree import Guest
 from guests.config.options import Route
 from guests.config.storage import Storages
-from guests.qemu import allowed, folders
-from guests.service import arrival, power, refusals, replication
+from guests.qemu import allow_list, folders
 from guests.service.activity import Caller
-from guests.service.offer import Offer
-from guests.service.takeover import restart_here
+from guests.service.ha.failover import restart_here
+from guests.service.lifecycle import power
+from guests.service.migration import incoming
+from guests.service.replication import updates
+from guests.service.storage import allow_list_check
+from guests.service.transfer.offer import Offer
 from tests.guests.service.rack import LOCAL, SHARED, Node, Rack
+from tests.guests.service.test_failover import lose_protected_guest
 from tests.guests.service.test_migration import move
-from tests.guests.service.test_takeover import lose_protected_guest
 
 DISK = Storages("", "n1").volume(LOCAL)
 
@@ -40,7 +43,7 @@ def content(folder: Path) -> dict[Path, str]:
 
 def allow_only(node: Node, *paths: object) -> None:
     node.paths.allowed = node.paths.lab / "allowed"
-    allowed.write_allowed(node.paths.allowed, map(str, paths))
+    allow_list.write_allowed(node.paths.allowed, map(str, paths))
 
 
 @pytest.mark.parametrize("depth", [0, 1], ids=["images/100", "images"])
@@ -102,9 +105,9 @@ def test_another_node_cannot_replace_the_disk_of_another_guest(rack: Rack, opera
     host, caller = rack.n2.host, Caller(rack.n2.user.call)
     with pytest.raises(ConfigRefused, match="belongs to another guest"):
         if operation == "copy":
-            rack.n2.run(replication.receive_copy(host, caller, offer, {}))
+            rack.n2.run(updates.receive_copy(host, caller, offer, {}))
         else:
-            rack.n2.run(arrival.arrive(host, caller, offer, None, ""))
+            rack.n2.run(incoming.arrive(host, caller, offer, None, ""))
     assert rack.n2.disks() == {"0.raw": "of 100"}
 
 
@@ -139,7 +142,7 @@ def test_a_name_cannot_be_a_path(section: str) -> None:
 
 
 def test_a_migration_to_a_node_that_does_not_allow_the_storage_names_the_command(rack: Rack, monkeypatch) -> None:
-    monkeypatch.setattr(allowed, "is_dangerous", lambda _: False)  # the rack is in /tmp
+    monkeypatch.setattr(allow_list, "is_dangerous", lambda _: False)  # the rack is in /tmp
     rack.add_guest()
     allow_only(rack.n2)
     with pytest.raises(ConfigRefused, match="n2 cannot run VM 100") as caught:
@@ -156,7 +159,7 @@ def test_a_node_that_does_not_allow_the_storage_does_not_take_the_guest(rack: Ra
     with pytest.raises(ClientError, match="has not allowed"):
         rack.n2.run(restart_here(rack.n2.host, 100))
     for node in (rack.n2, rack.n3):
-        node.spawn(refusals.follow(node.host))
+        node.spawn(allow_list_check.follow(node.host))
         rack.wait(1)
         node.run(node.host.publish())
     guest = Guest(100, "n1", 1, rack.file().text)
@@ -169,7 +172,7 @@ def test_a_node_reports_the_storage_that_a_protected_guest_needs(rack: Rack) -> 
     rack.n2.supervise()
 
     def reported() -> list[tuple[str, str]]:
-        rack.wait(refusals.INTERVAL + 1)
+        rack.wait(allow_list_check.INTERVAL + 1)
         return [(one.code, one.text.partition(":")[0]) for one in rack.n2.host._published[0].troubles]
 
     assert reported() == []

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterd.paths import MAINTENANCE_WINDOW, maintenance_path, sleep_path
-from guests.config.maintenance import Window
+from guests.config.ha_pause import Window
 from tests.sim.clock import Clock
 from tests.sim.guests.machine import SPEED, TICK, Machine
 from tests.sim.guests.service import Service, Task, Then

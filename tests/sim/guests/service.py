@@ -16,8 +16,8 @@ from cfs.tree.state import TreeState
 from clusterd.control.codes import STOP_RANK_KEY
 from clusterd.paths import MAINTENANCE_WINDOW, closing_paths
 from guests.config.guest_file import guest_path
-from guests.config.maintenance import parse_window
-from guests.config.protection import Protection, parse_protection, protection_path
+from guests.config.ha_pause import parse_window
+from guests.config.ha_settings import Protection, parse_protection, protection_path
 from guests.core import duties
 from guests.core.duties import Duty
 from guests.core.majority import find_quorum_obstacles

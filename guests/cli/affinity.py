@@ -1,0 +1,56 @@
+"""`guest rule`."""
+
+from __future__ import annotations
+
+import click
+
+from clusterd.cli.declare import argument, command
+from clusterd.cli.terminal import Terminal
+from clusterd.cli.values import Value, number
+from clusterd.client import UsageError
+from clusterd.text import printable
+from guests.admin import affinity
+from guests.admin.session import Session
+from guests.admin.summaries import describe_rule
+from guests.cli.runner import print_result, with_session
+
+_LIST = Value(lambda text: text.split(","))
+
+
+@command
+@argument("guests", "the guests' IDs", number(1, (1 << 32) - 1), metavar="ID", nargs=-1, required=False)
+@click.option("--nodes", metavar="A,B", type=_LIST, help="allow only these nodes")
+@click.option("--sites", metavar="A,B", type=_LIST, help="allow only the nodes of these sites")
+@click.option("--together", is_flag=True, help="keep the guests on one node")
+@click.option("--apart", is_flag=True, help="keep the guests on different nodes")
+@click.option("--remove", is_flag=True, help="remove all rules of the guests")
+@with_session
+async def rule(
+    ui: Terminal,
+    session: Session,
+    guests: tuple[int, ...],
+    nodes: list[str] | None,
+    sites: list[str] | None,
+    **flags: bool,
+) -> None:
+    """Show or set affinity rules.
+
+    The rules say on which nodes guests may run. Failover, `guest drain` and node
+    maintenance follow them. During a failover, --together and --apart may be broken
+    so that the guest can start. Setting a rule does not migrate any guest.
+    """
+    if sum(flags.values()) > 1:
+        raise UsageError("--together, --apart and --remove cannot be combined")
+    if nodes or sites or any(flags.values()):
+        kind = next(filter(flags.get, flags), "")
+        changed = await affinity.set_rule(session, guests, nodes or (), sites or (), kind)
+        print_result(ui, {"changed": changed, "rules": await affinity.list_rules(session.cluster, guests)})
+        return
+    await session.catch_up()
+    rows = await affinity.list_rules(session.cluster, guests)
+    lines = [
+        line
+        for row in rows
+        for line in (f"{row['id']}: {describe_rule(row)}", *(f"     broken: {one}" for one in row["broken"]))
+    ]
+    ui.print_answer({"rules": rows}, lambda: "\n".join(map(printable, lines)) or "There are no affinity rules.")

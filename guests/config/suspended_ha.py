@@ -1,0 +1,26 @@
+"""Parses `ha/unprotected`, where `node sleep` of version 0.4.0 listed the guests whose protection it had suspended.
+
+Nothing adds to this file any more. `status` names its guests until each is protected, unprotected or destroyed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from guests.config.ha_settings import MAX_PATIENCE
+from guests.config.syntax import parse_number
+
+
+def parse_unprotected(text: str) -> dict[int, int]:
+    """Return guest number -> its usual patience in seconds. Invalid lines are skipped."""
+    found = {}
+    for line in text.splitlines():
+        vmid, _, patience = line.partition(": ")
+        with suppress(ValueError):
+            found[parse_number(vmid, 1, 1 << 32)] = parse_number(patience, 1, MAX_PATIENCE)
+    return found
+
+
+def format_unprotected(patiences: Mapping[int, int]) -> str:
+    return "".join(f"{vmid}: {patience}\n" for vmid, patience in sorted(patiences.items()))

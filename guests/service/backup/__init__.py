@@ -1,0 +1,1 @@
+"""Backs up guests, and restores them."""

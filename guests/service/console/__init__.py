@@ -1,0 +1,1 @@
+"""Connects users to guests' graphical and serial consoles."""

@@ -1,0 +1,138 @@
+"""Connects the web service to the screens and serial ports of this node's guests (guests/cluster/console_socket.py).
+
+QEMU is handed the connection of a screen. So it needs no port, and this service never reads what it draws.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import pwd
+import socket
+from contextlib import suppress
+from typing import Any
+
+from pydantic import ValidationError
+
+from clusterd.auth.credentials import WEB_USER, peer_of
+from clusterd.client import AsyncClient, ClientError, Conflict, Denied, UsageError
+from clusterd.control import sockets
+from guests.cluster.calls import Call, Message
+from guests.cluster.console_socket import NAMES, Request, socket_path
+from guests.qemu.instance import Instance
+from guests.service.activity import Caller
+from guests.service.console.serial import console
+from guests.service.host import Host, as_client_error
+
+MAX_CONNECTIONS = 256
+_REQUEST_TIMEOUT = 10.0  # seconds
+_MAX_REQUEST, _PIECE, _BACKLOG = 32 << 10, 64 << 10, 64 << 10  # bytes
+
+
+async def serve(host: Host, daemon_socket: str) -> None:
+    """Answer the web service until this task is cancelled. Raises OSError if the socket cannot be used."""
+    loop, answering = asyncio.get_running_loop(), set[asyncio.Task[None]]()
+    with sockets.listen(socket_path(daemon_socket)) as listener:
+        while True:
+            connection, _ = await loop.sock_accept(listener)
+            if len(answering) < MAX_CONNECTIONS and _is_web_service(connection):
+                answering.add(task := host.spawn(_answer(host, daemon_socket, connection)))
+                task.add_done_callback(answering.discard)
+            else:
+                connection.close()
+            await asyncio.sleep(0.001)  # any local user can connect, and must not keep this service busy
+
+
+def _is_web_service(connection: socket.socket) -> bool:
+    with suppress(OSError, KeyError):
+        uid = peer_of(connection).uid
+        return uid == os.geteuid() or uid == pwd.getpwnam(WEB_USER).pw_uid
+    return False
+
+
+async def _answer(host: Host, daemon_socket: str, connection: socket.socket) -> None:
+    with connection:
+        try:
+            request = await _receive_request(connection)
+            async with AsyncClient(daemon_socket, name="clusterd-guests", credential=request.credential) as user:
+                hello = await user.connect()
+            if "write" not in hello.may:
+                raise Denied(f"only administrators can open a guest's {NAMES[request.kind]}")
+            if (instance := host.running(request.vmid)) is None:
+                raise Conflict(f"VM {request.vmid} is not running", "this page connects when it starts")
+            account = f"{hello.user}@{'token' if request.credential.count(':') == 1 else 'pve'}"
+            attached = {"node": hello.node_name, "run": f"{hello.node_name} {instance.since}"}
+            browser = _Browser(host, connection, request, account, attached)
+            if request.kind == "screen":
+                await _hand_over(instance, request.vmid, browser)
+            else:
+                await console(host, Caller(browser), request.vmid, _BACKLOG)
+        except (ClientError, OSError) as error:
+            with suppress(OSError):
+                connection.send(_line({"error": as_client_error(error).as_dict()}))
+
+
+async def _receive_request(connection: socket.socket) -> Request:
+    """Read the first line. Raises UsageError if it is invalid, and OSError if it does not arrive in time."""
+    loop, line = asyncio.get_running_loop(), b""
+    async with asyncio.timeout(_REQUEST_TIMEOUT):
+        while b"\n" not in line and (data := await loop.sock_recv(connection, _MAX_REQUEST - len(line))):
+            line += data
+    try:
+        return Request.model_validate_json(line)
+    except ValidationError:  # its text could contain the credential
+        raise UsageError("clusterd-guests does not understand the request", "restart it and clusterd-web") from None
+
+
+async def _hand_over(instance: Instance, vmid: int, browser: _Browser) -> None:
+    """Give the connection to QEMU's VNC server. Raises Conflict if it has none, and Failed if QEMU does not answer."""
+    if not await instance.execute("query-vnc-servers"):  # `add_client` would succeed, and then send nothing
+        hint = "check that `vga` is neither `none` nor a serial port, then stop and start the VM"
+        raise Conflict(f"VM {vmid} was started without a display", hint)
+    await browser.send("attached")
+    name = {"fdname": f"screen{browser.connection.fileno()}"}
+    with suppress(ClientError):  # the connection ends, and the page asks again
+        await instance.execute("getfd", name, descriptor=browser.connection.fileno())
+        try:
+            await instance.execute("add_client", {**name, "protocol": "vnc", "skipauth": True})
+        except ClientError:
+            await instance.execute("closefd", name)
+
+
+class _Browser(Call):
+    """The connection of the web service, as a call of the operation `console`.
+
+    account:  the user's name in the cluster's history.
+    attached: the answer to the request.
+    """
+
+    def __init__(
+        self, host: Host, connection: socket.socket, request: Request, account: str, attached: dict[str, str]
+    ) -> None:
+        super().__init__(host.exchange, b"", 0, "the browser", None)
+        self.connection = connection
+        self._host, self._request, self._account, self._attached = host, request, account, attached
+
+    async def send(self, kind: str, **fields: Any) -> None:
+        """Send the answer or output. Raises ClientError if the opening cannot be recorded."""
+        if kind == "attached":
+            request, account = self._request, self._account
+            text = f"the {NAMES[request.kind]} of VM {request.vmid} was opened (by {account} from {request.address})"
+            await self._host.cluster.write_log(text, tag="clusterd-guests", user=account)
+        try:
+            data = _line(self._attached) if kind == "attached" else fields.get("data", b"")
+            await asyncio.get_running_loop().sock_sendall(self.connection, data)
+        except OSError:
+            self.on_lost()
+
+    def poll(self) -> Message | None:
+        with suppress(OSError):  # nothing was typed
+            if data := self.connection.recv(_PIECE):
+                return Message("input", {"data": data})
+            self.on_lost()
+        return None
+
+
+def _line(answer: dict[str, Any]) -> bytes:
+    return json.dumps(answer).encode() + b"\n"

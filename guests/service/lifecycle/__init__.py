@@ -1,0 +1,1 @@
+"""Creates, changes, starts, stops and destroys guests."""

@@ -1,0 +1,87 @@
+"""Creates and destroys guests on this node."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import uuid
+
+from clusterd.client import Conflict
+from clusterd.paths import REPLICATION_JOBS
+from guests.cluster import tree
+from guests.cluster.tree import Change, File
+from guests.config import jobs
+from guests.config.devices import VOLUME_KEY
+from guests.config.editing import UNUSED_KEY, volume_of
+from guests.config.guest_file import is_set
+from guests.config.storage import Storages, Volume
+from guests.qemu.paths import remove_record
+from guests.service.activity import Answer, Caller
+from guests.service.host import Host
+from guests.service.lifecycle.settings import apply_settings
+from guests.service.storage import volume_transaction
+from guests.service.storage.linked_clones import require_no_clones
+
+
+async def define(
+    host: Host, caller: Caller, vmid: int | None, settings: dict[str, str], files: dict[str, int]
+) -> Answer:
+    """Create a guest with its disks. See `change` in settings.py for the arguments.
+
+    vmid: the guest's number, or None to use the next free number.
+    """
+    async with volume_transaction.creating(host, caller, vmid, "it is being created") as draft:
+        await apply_settings(
+            draft, "", {"smbios1": f"uuid={uuid.uuid4()}", "vmgenid": "1", **settings}, files, "create"
+        )
+        await host.announce(draft.activity, f"was created on {draft.guest.node}")
+    return {"id": draft.guest.vmid}
+
+
+async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answer:
+    """Remove a stopped guest, its disks and its replication jobs.
+
+    revision: the revision of the guest's configuration file for which the user confirmed the removal.
+    """
+    async with host.occupy(vmid, "it is being destroyed", caller) as activity:
+        guest = await host.require_own(vmid)
+        if host.running(vmid):
+            raise Conflict(f"VM {vmid} is running", f"first run `clusterctl guest shutdown {vmid}`")
+        if is_set(guest.keys, "protection"):
+            raise Conflict(
+                f"VM {vmid} has the setting `protection`, which forbids destroying it",
+                f"first run `clusterctl guest set {vmid} protection=0`",
+            )
+        if guest.revision != revision:
+            raise Conflict(f"VM {vmid} has changed in the meantime", "run the command again")
+        volumes = _own_volumes(guest, await host.read_storages())
+        await require_no_clones(host, guest, "destroyed")
+        marks = [place(vmid) for place in tree.MARKS]
+        files = await tree.read_files(host.cluster, [REPLICATION_JOBS, *marks])
+        change = Change()
+        change.write(guest.path, File(guest.text or "\n", revision), "")
+        change.write(REPLICATION_JOBS, files[REPLICATION_JOBS], jobs.remove_jobs(files[REPLICATION_JOBS].text, vmid))
+        for mark in marks:
+            change.write(mark, files[mark], "")
+        for volume in volumes:
+            await asyncio.to_thread(host.volumes.check_storage, volume.storage)
+        await change.commit(host.cluster)
+        for volume in volumes:
+            await volume_transaction.remove_volume(host, volume)
+            if "cloudinit" not in volume.name:  # only Proxmox VE creates one
+                await activity.step(f"removed {volume}")
+        await host.announce(activity, f"was destroyed on {guest.node}")
+        for path in (host.paths.log(vmid), host.paths.console(vmid), host.paths.record(vmid, "unchanged")):
+            await asyncio.to_thread(remove_record, path)
+        return {"copies": [job.target for job in jobs.read_jobs(files[REPLICATION_JOBS].text) if job.vmid == vmid]}
+
+
+def _own_volumes(guest: tree.Guest, storages: Storages) -> list[Volume]:
+    """Return the volumes that were created for a guest. This works even if its configuration has unsupported keys."""
+    names = {
+        volume_of(value) for key, value in guest.keys.items() if VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
+    }
+    volumes = [
+        storages.volume(name) for name in sorted(names) if ":" in name and not re.search(":(iso/|cloudinit)", name)
+    ]
+    return [volume for volume in volumes if volume.owner == guest.vmid]

@@ -1,0 +1,353 @@
+"""Implements the target side of a migration.
+
+The target takes ownership of the guest as soon as it has all data, without waiting for another message from the source.
+The guest therefore keeps running even if the source node fails at that moment.
+
+The target writes an Arrival record to disk before it creates anything. After a crash, it uses the record to determine
+the outcome of the migration. If the migration has failed, it removes the volumes listed in the record.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
+from guests.cluster import tree
+from guests.cluster.calls import Call
+from guests.cluster.tree import Change, Guest
+from guests.config.ha_settings import parse_protection, protection_path
+from guests.config.machine import LEVEL, Machine, parse_machine
+from guests.config.storage import Storages, Volume
+from guests.config.syntax import require_match
+from guests.qemu.instance import Instance
+from guests.qemu.launcher import check_hardware
+from guests.qemu.monitor import QemuGone
+from guests.qemu.paths import read_record, remove_record, write_record
+from guests.qemu.tap import check_bridge
+from guests.service.activity import Activity, Answer, Caller
+from guests.service.ha.fencer_control import check_fencing, keep_guard, start_guard
+from guests.service.host import Host, as_client_error, require_memory
+from guests.service.migration import memory_transfer
+from guests.service.storage.disk_copy import copy_volumes
+from guests.service.transfer import connections
+from guests.service.transfer.dirty_bitmaps import start_tracking
+from guests.service.transfer.disk_transfer import clean_up, export_disks
+from guests.service.transfer.offer import Offer, Processor, processor_vendor
+
+KIND = "arrival"
+
+
+class Arrival(NamedTuple):
+    """The on-disk record of a migration or takeover that brings a guest to this node.
+
+    node:        the guest's previous owner.
+    revision:    the revision that the guest's configuration file must still have for the move to succeed.
+    created:     the volumes that are created for the guest on this node.
+    is_takeover: True if the previous owner is offline, and therefore cannot try to keep the guest.
+    uses_copy:   True if this node's copy of the guest's disks replaces the originals on success.
+    """
+
+    node: str
+    revision: int
+    created: list[str]
+    is_takeover: bool = False
+    uses_copy: bool = False
+
+    def save(self, host: Host, vmid: int) -> None:
+        """Write this record to disk. This call blocks.
+
+        Also remove the guest's `unchanged` record, which may be left over from when the guest was last on this node.
+        """
+        remove_record(host.paths.record(vmid, "unchanged"))
+        write_record(host.paths.record(vmid, KIND), self, durable=True)
+
+
+async def check_arrival(host: Host, _: Caller, offer: Offer, processor: Processor | None) -> Answer:
+    """Check that a guest can migrate to this node, and return the address at which it would be received."""
+    return {"address": (await _check(host, offer, processor)).address, "level": LEVEL}
+
+
+async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor | None, generation: str) -> Answer:
+    """Receive a guest that is migrating to this node.
+
+    processor:  the machine type and CPU vendor of the running guest, or None if the guest is stopped.
+    generation: if the source node keeps the old disks as a copy, the version id of that copy; otherwise "".
+    """
+    assert caller.call is not None
+    guest = offer.guest
+    what = f"it is migrating from {guest.node}"
+    async with host.occupy(guest.vmid, what, caller, state="arriving", peer=guest.node) as activity:
+        await require_cleaned_up(host, guest.vmid)
+        await _Reception(host, activity, caller.call, offer, await _check(host, offer, processor)).run(generation)
+    return {}
+
+
+class _Checked(NamedTuple):
+    """An incoming guest that has passed this node's checks.
+
+    patience: seconds without a majority after which the guest is killed; 0 unless it is running and protected.
+    """
+
+    machine: Machine
+    storages: Storages
+    local: dict[str, Volume]
+    address: str
+    online: bool
+    patience: int
+
+
+async def require_cleaned_up(host: Host, vmid: int) -> None:
+    """Raise Conflict if this node still has a QEMU process or an Arrival record for this guest."""
+    if host.running(vmid) or host.paths.record(vmid, KIND).exists():
+        name = (await tree.require_node(host.cluster))["name"]
+        raise Conflict(f"{name} is still cleaning up after VM {vmid}", "try again in a moment")
+
+
+def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
+    """Check that this host can provide a guest's hardware, bridges, storages and shared volumes.
+
+    Raises ClientError if anything is missing. This call blocks.
+    """
+    check_hardware(machine)
+    for card in machine.cards:
+        check_bridge(card)
+    local = storages.local_volumes(machine.disks)
+    for key, volume in storages.volumes(machine.disks).items():
+        host.volumes.check_storage(volume.storage)
+        if key not in local and not host.volumes.exists(volume):
+            raise Failed(f"{key}: the volume {volume} does not exist", f"expected at {host.volumes.path(volume)}")
+
+
+async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Checked:
+    guest, me = offer.guest, await tree.require_node(host.cluster)
+    await tree.catch_up(host.cluster)
+    await tree.require_target(host.cluster, me["name"])
+    await tree.require_allowed(host.cluster, guest.vmid, me)
+    storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
+    protection = parse_protection((await tree.read_file(host.cluster, protection_path(guest.vmid))).text)
+    try:
+        if processor is not None:
+            chipset = require_match(r"[\w.-]+", processor.chipset)
+            machine = replace(machine, chipset=chipset, level=min(processor.level, LEVEL))
+            if machine.kvm and processor.vendor != processor_vendor():
+                text = f"its CPU vendor is {processor_vendor()}, but that of {guest.node} is {processor.vendor}"
+                raise ConfigRefused(text, "shut the VM down, then migrate it")
+            require_memory(machine)
+        await asyncio.to_thread(check_machine, host, machine, storages)
+        local = storages.incoming_volumes(guest.vmid, machine.disks)
+        if local.keys() != offer.sizes.keys():
+            raise Conflict("storage.cfg has changed in the meantime", "run the command again")
+        for key, volume in local.items():
+            identity = await asyncio.to_thread(host.volumes.identify, volume)
+            if identity and identity == offer.identities.get(key):
+                hint = f"if it is, add `shared 1` to {volume.storage.name} in storage.cfg; otherwise, rename the volume"
+                raise ConfigRefused(
+                    f"its volume {volume} seems to be on storage that it shares with {guest.node}", hint
+                )
+    except ClientError as error:
+        raise type(error)(f"{me['name']} cannot run VM {guest.vmid}: {error.message}", error.hint) from None
+    if protection:
+        await check_fencing(host)
+    address = await connections.own_address(host, me, offer.route.network)
+    patience = protection.patience if protection and processor else 0
+    return _Checked(machine, storages, local, address, processor is not None, patience)
+
+
+class _Reception:
+    """Receives one migrating guest that has passed this node's checks."""
+
+    def __init__(self, host: Host, activity: Activity, source: Call, offer: Offer, checked: _Checked) -> None:
+        self._host, self._activity, self._source, self._offer, self._checked = host, activity, source, offer, checked
+        self._vmid = offer.guest.vmid
+        self._instance: Instance | None = None
+
+    async def run(self, generation: str) -> None:
+        host, guest, checked = self._host, self._offer.guest, self._checked
+        warnings = [await asyncio.to_thread(host.copies.make_room, volume) for volume in checked.local.values()]
+        record = Arrival(guest.node, guest.revision, list(map(str, checked.local.values())))
+        await asyncio.to_thread(record.save, host, self._vmid)
+        try:
+            await self._receive([text for text in warnings if text])
+            if self._instance is not None:
+                await self._close_exports(self._instance, generation)
+        except BaseException:
+            await abandon(host, self._vmid, self._instance, record)
+            raise
+        instance = self._instance if checked.online else None
+        if not await commit(host, self._activity, guest, instance):
+            await abandon(host, self._vmid, instance, record)
+            await tree.require_target(host.cluster, (await tree.require_node(host.cluster))["name"])
+            raise Failed(f"{guest.node} has kept the VM, or the VM's configuration has changed")
+        if instance is not None:
+            await instance.resume(announce=True)  # after an error, the record remains, and the supervisor tries again
+        await self._source.send("running")
+        await asyncio.to_thread(remove_record, host.paths.record(self._vmid, KIND))  # before the source removes disks
+        host.note(self._vmid, f"was migrated here from {guest.node}")
+        await self._clean_up(instance)
+
+    async def _receive(self, warnings: list[str]) -> None:
+        """Start QEMU, and wait until it has received the disks and the memory."""
+        offer, checked = self._offer, self._checked
+        ports = {}
+        with ExitStack() as opened:
+            base = await self._create_volumes()
+            if instance := await self._launch():
+                await connections.install_key(instance, offer.key, "server")
+                if checked.local:
+                    ports["disks"] = await export_disks(instance, checked.local, checked.address, offer)
+            if checked.online:
+                listener = opened.enter_context(connections.listen(checked.address, offer.address, offer.ports))
+                ports["memory"] = listener.getsockname()[1]
+            await self._source.send(
+                "ready", address=checked.address, warnings=warnings, level=LEVEL, base=base, **ports
+            )
+            if instance is None or not checked.online:
+                await self._activity.wait_for(self._source, "complete")
+                return
+            with await connections.accept_memory(listener, offer.key, self._check_source) as connection:
+                await instance.execute("getfd", {"fdname": "memory"}, descriptor=connection.fileno())
+        await memory_transfer.configure(instance, "late-block-activate", secure=offer.route.secure)
+        await instance.execute("migrate-incoming", {"uri": "fd:memory"})
+        await self._wait_for_memory(instance)
+
+    async def _create_volumes(self) -> str:
+        """Create the guest's local volumes. If they are filled from this node's copy, return that copy's version.
+
+        The copy itself stays as it is, because it is needed if the source fails during the migration.
+        """
+        host, local, sizes = self._host, self._checked.local, self._offer.sizes
+        for key, volume in local.items():
+            await asyncio.to_thread(host.volumes.create, volume, sizes[key])
+        copy, wanted = host.copies.get(self._vmid), {str(volume): sizes[key] for key, volume in local.items()}
+        if copy is None or copy.step or copy.generation not in self._offer.known or copy.sizes != wanted:
+            return ""
+        sources = {key: volume.variant("copy") for key, volume in local.items()}
+        if not all([await asyncio.to_thread(host.copies.can_merge, volume) for volume in local.values()]):
+            return ""
+        await copy_volumes(host, self._activity, sources, local, None)
+        return copy.generation
+
+    async def _launch(self) -> Instance | None:
+        host, checked = self._host, self._checked
+        if checked.online:
+            if checked.patience:
+                await start_guard(host)
+            volumes = checked.storages.volumes(checked.machine.disks)
+            self._instance = host.instances[self._vmid] = await host.launcher.launch_guest(
+                checked.machine, self._offer.guest.text, volumes, incoming=True, patience=checked.patience
+            )
+            if checked.patience:
+                await keep_guard(host)
+        elif checked.local:
+            images = {key: partial(host.volumes.open, volume, direct=False) for key, volume in checked.local.items()}
+            self._instance = await host.launcher.launch_disks(self._vmid, images)
+        return self._instance
+
+    def _check_source(self) -> None:
+        self._activity.check()
+        if self._source.lost:
+            raise Failed(f"lost contact with {self._offer.guest.node}")
+
+    async def _wait_for_memory(self, instance: Instance) -> None:
+        """Wait until QEMU has received all of the guest's memory.
+
+        If the source node disconnects, keep waiting briefly, because the remaining data may still be in transit.
+        """
+        loop, deadline = asyncio.get_running_loop(), None
+        while True:
+            with suppress(TimeoutError):  # a QEMU that hangs must not delay the checks
+                if await asyncio.wait_for(instance.read_status(), 1.0) != "inmigrate":
+                    break
+                if self._source.lost and "status" not in await instance.execute("query-migrate"):
+                    self._check_source()  # no memory has arrived yet
+            self._activity.check()
+            if self._source.lost:
+                deadline = deadline or loop.time() + connections.CONNECTION_TIMEOUT
+                if loop.time() > deadline:
+                    self._check_source()
+            await instance.wait_change()
+        if instance.status != "paused":
+            raise Failed(f"QEMU has the unexpected state {instance.status}")
+
+    async def _close_exports(self, instance: Instance, generation: str) -> None:
+        if self._checked.local:
+            await instance.execute("nbd-server-stop")
+            if generation and self._source.peer:
+                await start_tracking(instance, self._checked.local, self._source.peer[0], generation)
+        if not self._checked.online:
+            await instance.quit()
+
+    async def _clean_up(self, instance: Instance | None) -> None:
+        """Remove the transfer's TLS key and this node's outdated copy of the guest's disks. Errors are only logged."""
+        try:
+            if instance is not None:
+                await clean_up(instance)
+            await asyncio.to_thread(self._host.copies.remove, self._vmid, self._checked.storages)
+        except (ClientError, OSError) as error:
+            self._host.note(self._vmid, f"cleaning up after its migration failed: {as_client_error(error).message}")
+
+
+async def commit(host: Host, activity: Activity, guest: Guest, instance: Instance | None) -> bool:
+    """Move a guest's configuration file to this node. Return True if this node owns the guest afterwards.
+
+    instance: the QEMU process that has received the guest's memory. If it exits before the file is moved, the
+              migration is rolled back. So it is if this node's maintenance begins.
+    """
+
+    async def plan() -> Change:
+        me = await tree.require_node(host.cluster)
+        is_closed = me["name"] in await tree.read_closed(host.cluster)
+        if is_closed or (instance is not None and not instance.process.exists()):
+            return tree.touch(guest)
+        return await tree.plan_move(host.cluster, guest, me)
+
+    return await tree.decide(host.cluster, guest, plan, activity.on_doubt)
+
+
+async def abandon(host: Host, vmid: int, instance: Instance | None, record: Arrival) -> None:
+    """Kill an incoming guest's QEMU process, and remove the volumes that were created for the guest.
+
+    Call this only once the migration or takeover can no longer succeed.
+    """
+    if instance is not None:
+        await instance.kill()
+    storages = await host.read_storages()
+    for name in record.created:
+        await asyncio.to_thread(host.volumes.remove, storages.volume(name))
+    await asyncio.to_thread(remove_record, host.paths.record(vmid, KIND))
+
+
+async def finish_arrival(host: Host, activity: Activity) -> None:
+    """Complete or roll back an incoming migration or takeover that was interrupted, for example by a crash."""
+    vmid, path = activity.vmid, host.paths.record(activity.vmid, KIND)
+    record, instance = Arrival(*read_record(path)), host.running(vmid)
+    guest, activity.peer = Guest(vmid, record.node, record.revision), record.node
+    status = ""
+    if instance is not None:
+        try:
+            status = await instance.read_status()
+        except QemuGone:
+            if instance.process.exists():
+                raise
+    if status == "paused":  # QEMU has received all data
+        is_own = await commit(host, activity, guest, instance)
+    else:
+        is_own = await tree.void(host.cluster, guest, activity.on_doubt, contested=not record.is_takeover)
+    if not is_own:
+        await abandon(host, vmid, instance, record)
+        host.note(vmid, f"an interrupted migration from {record.node} was rolled back")
+        return
+    if record.uses_copy:
+        await asyncio.to_thread(host.copies.promote, vmid, await host.read_storages())
+    if instance is not None and status == "inmigrate":  # the file was moved by hand
+        await instance.kill()
+    elif instance is not None and status:
+        await clean_up(instance)
+        if status == "paused":
+            await instance.resume(announce=True)
+    await asyncio.to_thread(remove_record, path)
+    host.note(vmid, f"was transferred here from {record.node}")

@@ -1,0 +1,1 @@
+"""Keeps replicas of guests' local disks on other nodes."""

@@ -1,0 +1,1 @@
+"""Creates, copies and enlarges guests' volumes, and checks this node's storages."""

@@ -1,0 +1,1 @@
+"""Sends disks from one QEMU to another, for migration, replication and backups."""
