@@ -49,9 +49,9 @@ def command(role: str, name: str, socket_path: str, lab: Path | None, log_level:
         return int(not all([quiescing.release(folder) for folder in paths.run.glob("*/")]))  # noqa: C419  try each
     log = configure_logging(log_level)
     if role in ("guard", "new-guard"):
-        from guests.fencing.fencer import run_guard
+        from guests.fencing.fencer import run_fencer
 
-        run_guard(socket_path, paths, log, replaces=int(os.environ["MAINPID"]) if role == "new-guard" else 0)
+        run_fencer(socket_path, paths, log, replaces=int(os.environ["MAINPID"]) if role == "new-guard" else 0)
     from guests.service.main import run_service
 
     os._exit(run_service(socket_path, paths, log))  # a thread may be waiting for a storage that hangs

@@ -72,7 +72,7 @@ async def set_rule(
     while True:
         for vmid in guests if kind != "remove" else ():
             await tree.require_guest(cluster, vmid)
-        files, change = await tree.read_numbered(cluster, PLACEMENT_RULES), Change()
+        files, change = await tree.read_by_vmid(cluster, PLACEMENT_RULES), Change()
         rules = Rules({vmid: parse_rule(file.text) for vmid, file in files.items()})
         for vmid, rule in _edit(rules, guests, Rule(names, tuple(sites)), kind).items():
             if rule != rules[vmid] or vmid in guests:

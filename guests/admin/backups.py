@@ -8,7 +8,7 @@ from typing import TypedDict
 from clusterd.client import ClientError, Conflict, NotFound
 from clusterd.paths import backup_plan_path
 from clusterd.text import format_age, format_size
-from guests.admin.create import Created, move_new_guest
+from guests.admin.create import Created, migrate_new_guest
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.overview import read_reports
@@ -130,4 +130,4 @@ async def restore(session: Session, backup: str, vmid: int | None, node: str | N
     holder = wanted if wanted in holders else holders[0]
     vmid = int((await session.ask(holder, "restore", backup=backup, vmid=vmid, storage=storage))["id"])
     session.report(f"restored VM {vmid} on {holder}")
-    return await move_new_guest(session, vmid, holder, node)
+    return await migrate_new_guest(session, vmid, holder, node)

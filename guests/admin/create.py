@@ -121,10 +121,10 @@ async def clone_guest(
     await tree.require_node(session.cluster, node)
     done = await session.ask_owner(guest, "clone", new=new, name=name, full=full, storage=storage)
     session.report(f"created VM {done['id']} as a {'linked' if done['linked'] else 'full'} clone of VM {vmid}")
-    return await move_new_guest(session, done["id"], guest.node, node)
+    return await migrate_new_guest(session, done["id"], guest.node, node)
 
 
-async def move_new_guest(session: Session, vmid: int, node: str, wanted: str | None) -> Created:
+async def migrate_new_guest(session: Session, vmid: int, node: str, wanted: str | None) -> Created:
     """Move a guest that was just created on `node` to the wanted node, if that is another one."""
     if wanted not in (None, node):
         try:
@@ -161,9 +161,9 @@ async def destroy_guest(
     return {"id": guest.vmid, "node": guest.node}
 
 
-async def reserve_number(cluster: AsyncClient, *, dry_run: bool) -> Reserved:
+async def reserve_vmid(cluster: AsyncClient, *, dry_run: bool) -> Reserved:
     """Reserve the next free guest number."""
     if not dry_run:
         await require_own_management(cluster)
-    vmid = await vmids.next_number(cluster, reserve=not dry_run)
+    vmid = await vmids.next_vmid(cluster, reserve=not dry_run)
     return {"id": vmid, "reserved_s": 0 if dry_run else vmids.RESERVATION}

@@ -52,15 +52,17 @@ async def drain_node(session: Session, node: str, target: str | None, transfer: 
         free = {(await tree.require_node(cluster, target))["name"]: free.get(target, 1 << 40)}  # it gives the reason
     needs = {row["id"]: 0 if row["state"] == "stopped" else row["memory_mib"] or 0 for row in rows}
     owners = {row["id"]: row["node"] for row in overview.guests if row["node"] != source}
-    room = _Room(free, needs, owners, await tree.read_rules(cluster))
+    capacity = _Capacity(free, needs, owners, await tree.read_rules(cluster))
     workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, DATACENTER)).text))
 
     turns = defaultdict[int, asyncio.Lock](asyncio.Lock)  # guests that belong together follow the first one
 
     async def move(row: GuestRow) -> DrainedGuest:
-        async with turns[min([row["id"], *room.rules.partners(row["id"], "together")])], workers:
+        async with turns[min([row["id"], *capacity.rules.partners(row["id"], "together")])], workers:
             try:
-                moved = await _move_away(session, row, room, {**transfer._asdict(), "online": True, "dry_run": dry_run})
+                moved = await _migrate_away(
+                    session, row, capacity, {**transfer._asdict(), "online": True, "dry_run": dry_run}
+                )
             except ClientError as error:
                 session.report.warn(f"VM {row['id']}: {error.message}")
                 return {"id": row["id"], "node": None, "error": error.as_dict()}
@@ -76,7 +78,7 @@ async def drain_node(session: Session, node: str, target: str | None, transfer: 
     return {"node": source, "dry_run": dry_run, "guests": results}
 
 
-class _Room(NamedTuple):
+class _Capacity(NamedTuple):
     """The state of a drain, including the moves that are in progress.
 
     free:   node name -> free memory in MiB, for the nodes that may receive guests.
@@ -101,31 +103,33 @@ class _Room(NamedTuple):
         return next((text for one in group for _, text in self.rules.objections(one, node, self.owners)), "")
 
 
-async def _move_away(session: Session, row: GuestRow, room: _Room, options: dict[str, Any]) -> MigrationAnswer:
+async def _migrate_away(
+    session: Session, row: GuestRow, capacity: _Capacity, options: dict[str, Any]
+) -> MigrationAnswer:
     """Move a guest to the best node that can run it, and record that in `room`."""
-    vmid, free, holders = row["id"], room.free, {copy["node"] for copy in row["replicas"]}
+    vmid, free, replica_nodes = row["id"], capacity.free, {replica["node"] for replica in row["replicas"]}
     refusal: ClientError = Failed("every other node is in maintenance or offline, or does not run clusterd-guests")
-    for node in sorted(free, key=lambda name: (name not in holders, -free[name], name)):
+    for node in sorted(free, key=lambda name: (name not in replica_nodes, -free[name], name)):
         session.check_aborted()
-        if obstacle := room.find_obstacle(vmid, node):
+        if obstacle := capacity.find_obstacle(vmid, node):
             refusal = Conflict(
                 obstacle, f"free some memory, or choose the node with `clusterctl guest migrate {vmid} NODE --online`"
             )
             continue
-        free[node], room.owners[vmid] = free[node] - room.needs[vmid], node
+        free[node], capacity.owners[vmid] = free[node] - capacity.needs[vmid], node
         arguments: dict[str, Any] = {"vmid": vmid, "node": node, "quiet": True}
         try:
             check = partial(session.ask, row["node"], "migrate", **arguments, wishes={**options, "dry_run": True})
             checked = await check()
-            for other in room.list_following(vmid):
+            for other in capacity.list_following(vmid):
                 try:
                     await check(vmid=other)
                 except ClientError as error:
                     error.message = f"it must stay together with VM {other}, which cannot migrate: {error.message}"
                     raise
         except ClientError as error:
-            free[node] += room.needs[vmid]
-            del room.owners[vmid]
+            free[node] += capacity.needs[vmid]
+            del capacity.owners[vmid]
             refusal = error
             continue
         session.check_aborted()

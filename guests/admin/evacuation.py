@@ -17,7 +17,7 @@ from guests.cluster import homes, tree
 from guests.cluster.boot_order import rank_of
 from guests.cluster.homes import Away
 from guests.cluster.overview import find_other_manager, read_overview, read_reports
-from guests.cluster.recovery_nodes import SHARED_FILES, find_takers
+from guests.cluster.recovery_nodes import SHARED_FILES, find_recovery_nodes
 from guests.cluster.tree import Guest
 from guests.config.options import read_workers
 from guests.core.timing import longest_run
@@ -45,8 +45,8 @@ def read_longest_runs(client: Client, node: int) -> dict[int, float]:
     """Return `longest_run` for each protected guest of the node with this id. Needs no quorum."""
 
     async def read(session: Session) -> list[tuple[int, float]]:
-        protections = await tree.read_protections(session.cluster)
-        return [(vmid, longest_run(one)) for vmid, one in protections.items() if one.node == node]
+        ha_guests = await tree.read_ha_guests(session.cluster)
+        return [(vmid, longest_run(one)) for vmid, one in ha_guests.items() if one.node == node]
 
     return dict(_run(client, Recorder(), read))
 
@@ -74,12 +74,12 @@ def _run(client: Client, report: Report, work: Callable[[Session], Awaitable[lis
 
 async def read_dependent(cluster: AsyncClient, node: str) -> list[int]:
     """Return the protected guests that can run on two nodes, one of which is `node`."""
-    protected, reports = await tree.read_protections(cluster), await read_reports(cluster)
+    protected, reports = await tree.read_ha_guests(cluster), await read_reports(cluster)
     closed = await tree.read_closed(cluster) - {node}
     files = {path: file.text for path, file in (await tree.read_files(cluster, SHARED_FILES)).items()}
     owners = {vmid: owner for vmid, owner in (await tree.read_owners(cluster)).items() if vmid in protected}
     hosts = {
-        guest.vmid: {guest.node, *set(find_takers(guest.vmid, guest.text, files, reports)) - closed}
+        guest.vmid: {guest.node, *set(find_recovery_nodes(guest.vmid, guest.text, files, reports)) - closed}
         for guest in await tree.read_guests(cluster, owners)
     }
     return [vmid for vmid, names in hosts.items() if node in names and len(names) == 2]

@@ -13,7 +13,7 @@ from guests.config.machine import parse_machine
 from guests.config.storage import Storages
 
 
-class Protected(TypedDict):
+class HaAdded(TypedDict):
     """The protection of a guest.
 
     grace_period_s:  the seconds that it survives without quorum.
@@ -30,14 +30,14 @@ class Protected(TypedDict):
     dry_run: bool
 
 
-class Unprotected(TypedDict):
+class HaRemoved(TypedDict):
     """A guest without protection. changed: it was protected before."""
 
     id: int
     changed: bool
 
 
-async def protect(session: Session, guest: Guest, patience: int, *, dry_run: bool) -> Protected:
+async def add_to_ha(session: Session, guest: Guest, grace_period: int, *, dry_run: bool) -> HaAdded:
     """Let other nodes restart a guest if its node fails.
 
     patience: seconds without quorum after which the guest's node kills the guest.
@@ -47,7 +47,7 @@ async def protect(session: Session, guest: Guest, patience: int, *, dry_run: boo
             f"VM {guest.vmid} has local disks, and other nodes have only a replica: "
             f"if {guest.node} fails, the VM is not restarted automatically"
         )
-    done = await session.ask_owner(guest, "protect", patience=patience, dry_run=dry_run)
+    done = await session.ask_owner(guest, "protect", patience=grace_period, dry_run=dry_run)
     if not dry_run:
         await tree.forget_suspension(session.cluster, guest.vmid)
     session.report(f"VM {guest.vmid} {'can be added to HA' if dry_run else 'is an HA guest'}")
@@ -63,7 +63,7 @@ async def protect(session: Session, guest: Guest, patience: int, *, dry_run: boo
 
 async def _has_only_replicas(session: Session, guest: Guest) -> bool:
     """Return True if a guest has local disks that are replicated."""
-    if not await tree.read_holders(session.cluster, guest.vmid):
+    if not await tree.read_replica_nodes(session.cluster, guest.vmid):
         return False
     storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, guest.node)
     try:
@@ -72,14 +72,14 @@ async def _has_only_replicas(session: Session, guest: Guest) -> bool:
         return False
 
 
-async def unprotect(session: Session, vmid: int) -> Unprotected:
+async def remove_from_ha(session: Session, vmid: int) -> HaRemoved:
     """Stop other nodes from restarting a guest. Its node must be online, unless version 0.4.0 has suspended it."""
     guest = await session.read_guest(vmid)
     was_suspended = await tree.forget_suspension(session.cluster, vmid)
-    if was_suspended and await tree.read_protection(session.cluster, vmid) is None:
+    if was_suspended and await tree.read_ha_settings(session.cluster, vmid) is None:
         session.report(f"VM {vmid} stays without HA")
         return {"id": vmid, "changed": False}
     done = await session.ask_owner(guest, "unprotect")
     outcome = "is no longer an HA guest" if done["changed"] else "was not an HA guest; nothing was changed"
     session.report(f"VM {vmid} {outcome}")
-    return cast(Unprotected, {"id": vmid, **done})
+    return cast(HaRemoved, {"id": vmid, **done})

@@ -12,8 +12,8 @@ from guests.cluster.failover_nodes import RULE_FORBIDS, Candidates, find_cached_
 from guests.cluster.overview import read_overview
 from guests.cluster.tree import Guest
 from guests.config.affinity import Rules
-from guests.config.ha_pause import parse_window
-from guests.config.ha_settings import Protection
+from guests.config.ha_pause import parse_pause
+from guests.config.ha_settings import HaSettings
 from guests.config.machine import parse_machine
 from guests.config.storage import Storages
 from guests.core.majority import find_quorum_obstacles
@@ -67,7 +67,7 @@ class _Cluster(NamedTuple):
 
 async def read_ha_status(client: AsyncClient) -> HaStatus:
     """Return the state of HA and of each HA guest, from the nodes' latest reports. Needs no quorum."""
-    pause = parse_window((await tree.read_file(client, MAINTENANCE_WINDOW)).text)
+    pause = parse_pause((await tree.read_file(client, MAINTENANCE_WINDOW)).text)
     cluster = _Cluster(
         status=await client.status(),
         candidates=await read_candidates(client),
@@ -75,7 +75,7 @@ async def read_ha_status(client: AsyncClient) -> HaStatus:
         storage_file=(await tree.read_file(client, STORAGES)).text,
         is_paused=pause.seconds > 0,
     )
-    settings = await tree.read_protections(client)
+    settings = await tree.read_ha_guests(client)
     rows = {row["id"]: row for row in (await read_overview(client)).guests if row["id"] in settings}
     owners = {vmid: row["node"] for vmid, row in rows.items()}
 
@@ -85,7 +85,7 @@ async def read_ha_status(client: AsyncClient) -> HaStatus:
             "name": rows[guest.vmid]["name"],
             "node": guest.node,
             "state": rows[guest.vmid]["state"],
-            "grace_period_s": settings[guest.vmid].patience,
+            "grace_period_s": settings[guest.vmid].grace_period,
             **_predict(cluster, guest, settings[guest.vmid]),
         }
         for guest in await tree.read_guests(client, owners)
@@ -94,7 +94,7 @@ async def read_ha_status(client: AsyncClient) -> HaStatus:
     return {"paused": cluster.is_paused, "until": until, "guests": guests}
 
 
-def _predict(cluster: _Cluster, guest: Guest, settings: Protection) -> Failover:
+def _predict(cluster: _Cluster, guest: Guest, settings: HaSettings) -> Failover:
     storages = Storages(cluster.storage_file, guest.node)
     try:
         machine = parse_machine(guest.vmid, guest.text)
@@ -136,7 +136,7 @@ def _find_node_obstacle(cluster: _Cluster, name: str, vmid: int, memory: int, ne
     report = cluster.candidates.reports[name]
     if any(node["name"] == name and not cluster.rules[vmid].allows(node) for node in cluster.status["nodes"]):
         return RULE_FORBIDS  # the node needs a few seconds to report a new rule
-    if needs_replica and vmid not in report.copies:
+    if needs_replica and vmid not in report.replicas:
         return "it has no replica yet"
     if report.memory < memory:
         return f"only {format_size(report.memory << 20)} of memory are free"
@@ -152,7 +152,7 @@ def _find_quorum_causes(status: Status, owner: str) -> list[str]:
     return causes
 
 
-def _find_manual_cause(cluster: _Cluster, guest: Guest, settings: Protection, has_local_disks: bool) -> str | None:
+def _find_manual_cause(cluster: _Cluster, guest: Guest, settings: HaSettings, has_local_disks: bool) -> str | None:
     """Return why a guest that other nodes could run would not be restarted automatically, or None."""
     owner_ids = [node["id"] for node in cluster.status["nodes"] if node["name"] == guest.node]
     if has_local_disks:

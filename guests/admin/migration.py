@@ -48,7 +48,7 @@ class Migrated(MigrationAnswer):
     changed: bool
 
 
-class Unmoved(TypedDict):
+class Unchanged(TypedDict):
     """A guest that was already on the wanted node. `changed` is False."""
 
     id: int
@@ -58,7 +58,7 @@ class Unmoved(TypedDict):
 
 async def migrate(
     session: Session, vmid: int, node: str, transfer: Transfer, *, online: bool, dry_run: bool
-) -> Migrated | Unmoved:
+) -> Migrated | Unchanged:
     """Move a guest and its local disks to `node`.
 
     online: True to move the guest even if it is running.
@@ -78,7 +78,7 @@ async def migrate(
     return {"id": vmid, **moved, "dry_run": dry_run, "changed": not dry_run}
 
 
-async def report_no_change(session: Session, guest: Guest) -> Unmoved:
+async def report_no_change(session: Session, guest: Guest) -> Unchanged:
     """Report that a guest is already on the target node.
 
     Raises NoQuorum if this node has no quorum, because the guest may then have moved without this node noticing.

@@ -28,10 +28,10 @@ def planned_restart(client: Client, paths: NodePaths) -> Iterator[None]:
 
     clusterd-guests gives the marks up by itself, so the command may be interrupted at any point.
     """
-    may_have_guests = not paths.is_default or any(HostPaths().protected())
+    may_have_guests = not paths.is_default or any(HostPaths().list_ha_guests())
     is_concerned = may_have_guests or any(map(is_asleep, client.nodes()["nodes"]))
     if is_concerned and majority_ring(client.status()):  # without one, the guards have already stopped them
-        asyncio.run(_relax_guard(client.path))
+        asyncio.run(_relax_fencer(client.path))
     yield
 
 
@@ -44,19 +44,19 @@ async def check_other_guests(cluster: AsyncClient, status: Status) -> None:
     if not waking or me in status["may_fail"]["nodes"]:
         return
     others = {node["id"] for node in status["nodes"] if node["online"]} - {me}
-    in_maintenance = (await tree.read_file(cluster, MAINTENANCE_WINDOW)).revision
-    protections = await tree.read_protections(cluster)
-    exposed = [vmid for vmid, one in protections.items() if one.node in others and not (in_maintenance and one.relaxed)]
+    is_paused = (await tree.read_file(cluster, MAINTENANCE_WINDOW)).revision
+    ha_guests = await tree.read_ha_guests(cluster)
+    exposed = [vmid for vmid, one in ha_guests.items() if one.node in others and not (is_paused and one.relaxed)]
     if exposed:
         text = f"a restart now would break quorum, and HA could then fence {label_list('VM', sorted(exposed))}"
         raise Conflict(f"{text}; nothing was restarted", f"{waking}, or `clusterctl ha pause --for 10m`")
 
 
-async def _relax_guard(socket: str) -> None:
+async def _relax_fencer(socket: str) -> None:
     async with AsyncClient(socket, name="clusterctl") as cluster:
         await check_other_guests(cluster, await cluster.status())
         me = await tree.require_node(cluster)
-        if all(one.node != me["id"] for one in (await tree.read_protections(cluster)).values()):
+        if all(one.node != me["id"] for one in (await tree.read_ha_guests(cluster)).values()):
             return
 
         text = f"the HA guests on {me['name']} would not survive a restart now"

@@ -77,7 +77,7 @@ async def release(session: Session, confirm: Callable[[], Awaitable[None]], star
         text = f"these guests stay on hold, because their nodes are not in the cluster: {join_first(absent)}"
         report.warn(f"{text}; add their nodes or move their files, then run the command again")
     guests = await tree.read_guests(cluster, {vmid: node for vmid, node in owners.items() if node in nodes})
-    starting = boot_order.choose_guests(guests, await tree.read_protections(cluster))
+    starting = boot_order.choose_guests(guests, await tree.read_ha_guests(cluster))
     released, started = [guest.vmid for guest in guests], [guest.vmid for guest in starting]
     outcome = f"released: {join_first(released)}; of these, started: {join_first(started) or 'none'}"
     if not guests:

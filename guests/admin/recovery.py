@@ -9,15 +9,15 @@ from typing import Any, NamedTuple
 from clusterd.admin.shared.report import Report
 from clusterd.client import UsageError
 from clusterd.text import format_age
-from guests.admin.migration import Origin, Unmoved, report_no_change
+from guests.admin.migration import Origin, Unchanged, report_no_change
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.overview import read_reports
-from guests.cluster.recovery_nodes import read_takers
+from guests.cluster.recovery_nodes import read_recovery_nodes
 from guests.cluster.tree import Guest
 
 
-class Takeover(NamedTuple):
+class RecoveryRisks(NamedTuple):
     """The risks that the user must accept before a guest is taken from a node that is off.
 
     fenced:    True if the guest is protected and its old node has had enough time to kill it.
@@ -26,11 +26,11 @@ class Takeover(NamedTuple):
     """
 
     fenced: bool
-    copy_time: float | None
+    replica_time: float | None
     protected: bool
 
 
-class Taken(Origin):
+class Recovered(Origin):
     """A takeover that is complete or, after a dry run, possible. replica_time: see Takeover."""
 
     id: int
@@ -40,15 +40,15 @@ class Taken(Origin):
     dry_run: bool
 
 
-async def take(
+async def recover(
     session: Session,
     vmid: int,
     source: str,
     target: str | None,
-    confirm: Callable[[Takeover], Awaitable[None]],
+    confirm: Callable[[RecoveryRisks], Awaitable[None]],
     *,
     dry_run: bool,
-) -> Taken | Unmoved:
+) -> Recovered | Unchanged:
     """Reassign a guest from the offline node `source` to another node.
 
     target:  the new owner, or None to choose the node with the newest copy of the guest's disks.
@@ -58,13 +58,13 @@ async def take(
     if guest.node != source and target in (None, guest.node):
         await tree.require_node(session.cluster, source)
         return await report_no_change(session, guest)
-    target = target or await _choose_taker(session, guest)
+    target = target or await _choose_target(session, guest)
     if source == target:
         raise UsageError(f"{source} cannot recover a VM from itself", "run this command on another node")
     found = await session.ask(target, "take", vmid=vmid, node=source, confirmed=None)
     _report_findings(session.report, source, target, found)
     if not dry_run:
-        await confirm(Takeover(found["fenced"], found["copy_time"], found["protected"]))
+        await confirm(RecoveryRisks(found["fenced"], found["copy_time"], found["protected"]))
         await session.ask(target, "take", vmid=vmid, node=source, confirmed=found["confirm"])
     session.report(f"VM {vmid} can be recovered on {target}" if dry_run else f"VM {vmid} now belongs to {target}")
     return {
@@ -77,16 +77,16 @@ async def take(
     }
 
 
-async def _choose_taker(session: Session, guest: Guest) -> str:
+async def _choose_target(session: Session, guest: Guest) -> str:
     """Choose the node that takes over a guest, from the nodes that can run it.
 
     The node with the newest copy of the guest's disks is chosen. This node wins a tie.
     """
     me, reports = (await tree.require_node(session.cluster))["name"], await read_reports(session.cluster)
-    able = await read_takers(session.cluster, guest) or list(reports)
-    copies = {name: reports[name].copies.get(guest.vmid, 0) for name in able if name in reports}
+    able = await read_recovery_nodes(session.cluster, guest) or list(reports)
+    replicas = {name: reports[name].replicas.get(guest.vmid, 0) for name in able if name in reports}
     closed = await tree.read_closed(session.cluster)
-    return max(copies, key=lambda name: (name not in closed, copies[name], name == me), default=me)
+    return max(replicas, key=lambda name: (name not in closed, replicas[name], name == me), default=me)
 
 
 def _report_findings(report: Report, source: str, target: str, found: dict[str, Any]) -> None:

@@ -75,7 +75,7 @@ async def rename_storage(session: Session, old: str, new: str) -> StorageRenamed
     for path, file in users.values():
         text = storage_file.replace_volumes(file.text, lambda name, volume: f"{new if name == old else name}:{volume}")
         await _write(cluster, path, file, text)
-    for vmid, file in (await tree.read_numbered(cluster, BACKUP_PLANS)).items():
+    for vmid, file in (await tree.read_by_vmid(cluster, BACKUP_PLANS)).items():
         if (plan := read_keys(file.text)).get("storage") == old:
             await _write(cluster, backup_plan_path(vmid), file, format_keys(plan | {"storage": new}))
     if old in storages:

@@ -61,15 +61,17 @@ async def _stop_replication(session: Session, vmid: int, node: str) -> Replicati
             break
     with suppress(ClientError):  # the job ends anyway; only an unused bitmap would remain
         await session.ask((await session.read_guest(vmid)).node, "stop-copying", vmid=vmid, node=node)
-    had_copy = False
+    had_replica = False
     try:
-        had_copy = (await session.ask(node, "remove-copy", vmid=vmid))["changed"]
+        had_replica = (await session.ask(node, "remove-copy", vmid=vmid))["changed"]
     except ClientError as error:
         report.warn(f"any replica on {node} could not be removed: {error.message}")
-    is_copied = any(job.vmid == vmid for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text))
-    if change.parts and not is_copied and vmid in await tree.read_protections(cluster):
+    is_replicated = any(
+        job.vmid == vmid for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
+    )
+    if change.parts and not is_replicated and vmid in await tree.read_ha_guests(cluster):
         report.warn(f"VM {vmid} is still an HA guest, but no node can restart it: run `clusterctl ha remove {vmid}`")
-    changed = bool(change.parts) or had_copy
+    changed = bool(change.parts) or had_replica
     outcome = f"is no longer replicated to {node}" if changed else f"was not replicated to {node}; nothing was changed"
     report(f"VM {vmid} {outcome}")
     return {"id": vmid, "node": node, "changed": changed}

@@ -13,7 +13,7 @@ from clusterd.client import AsyncClient, ClientError, Failed, NoQuorum, OutcomeU
 from guests.cluster import tree
 from guests.cluster.calls import Call, Exchange, Message, open_exchange
 from guests.cluster.overview import require_own_management
-from guests.cluster.recovery_nodes import read_repair, read_takers
+from guests.cluster.recovery_nodes import read_recovery_nodes, read_repair
 from guests.cluster.tree import Guest
 
 PROGRESS_TIMEOUT = 300.0
@@ -120,8 +120,8 @@ class Session:
             if not (verdict := await self.cluster.quorum())["quorate"]:
                 raise NoQuorum(f"{error.message}, and this node has no quorum: {verdict['reason']}") from None
             error.hint = f"bring {guest.node} back: no other node has the disks of VM {guest.vmid}"
-            if takers := await read_takers(self.cluster, guest):
-                command = f"clusterctl guest recover {guest.vmid} --from {guest.node} --to {takers[0]}"
+            if recovery_nodes := await read_recovery_nodes(self.cluster, guest):
+                command = f"clusterctl guest recover {guest.vmid} --from {guest.node} --to {recovery_nodes[0]}"
                 error.hint = f"if {guest.node} is powered off and will not return soon, run `{command}`"
             elif repair := await read_repair(self.cluster, guest):
                 error.hint = f"bring {guest.node} back, or {repair}"

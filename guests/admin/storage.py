@@ -19,7 +19,7 @@ from guests.qemu import allow_list, paths
 
 _TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
 _MAX_SHOWN = 10  # storages that a join names
-_MAX_PLACE = 255  # characters
+_MAX_LOCATION = 255  # characters
 
 
 class StorageRow(TypedDict):
@@ -30,7 +30,7 @@ class StorageRow(TypedDict):
     allowed: bool
 
 
-class PlaceChanged(TypedDict):
+class LocationChanged(TypedDict):
     """A change of the list. allowed: all places in it afterwards. changed: one sentence, or none without a change."""
 
     place: str
@@ -48,13 +48,13 @@ def list_storages(client: Client, *, is_host: bool) -> list[StorageRow]:
     listed = allow_list.read_allowed(paths.ALLOWED) if is_host else None
     rows: list[StorageRow] = []
     for storage in Storages(text, client.status()["node"]["name"]).usable():
-        place = _find_place(storage)
+        place = _find_location(storage)
         rows.append({"name": storage.name, "place": place, "allowed": listed is None or place in listed})
     unused = [place for place in listed or () if all(row["place"] != place for row in rows)]
     return rows + [StorageRow(name=None, place=place, allowed=True) for place in unused]
 
 
-def allow(given: str, *, dry_run: bool) -> PlaceChanged:
+def allow(given: str, *, dry_run: bool) -> LocationChanged:
     """Add a location to this host's allow list for guest volumes. Raises UsageError if it is a system directory.
 
     given: a directory, `lvm:GROUP` or `zfs:DATASET`.
@@ -66,7 +66,7 @@ def allow(given: str, *, dry_run: bool) -> PlaceChanged:
     return _save(place, listed, listed if place in listed else [*listed, place], "allowed", dry_run)
 
 
-def withdraw(given: str, *, dry_run: bool) -> PlaceChanged:
+def withdraw(given: str, *, dry_run: bool) -> LocationChanged:
     """Remove a location from the allow list. The volumes in that location are not deleted."""
     place, listed = _resolve(given), allow_list.read_allowed(paths.ALLOWED)
     place = given if given in listed else place  # it may have become a link
@@ -82,25 +82,25 @@ def _resolve(given: str) -> str:
     """Normalize a storage location to the form used in the allow list. Raises Denied unless the user is root."""
     _require_root()
     try:
-        return call_within(_TIMEOUT, partial(allow_list.resolve_place, given), "the location is not responding")
+        return call_within(_TIMEOUT, partial(allow_list.resolve_location, given), "the location is not responding")
     except ConfigRefused as error:
         raise UsageError(error.message, "`clusterctl storage list` shows the location of each storage") from None
 
 
-def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> PlaceChanged:
+def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> LocationChanged:
     changed = [] if after == before else [f"{place} {'would be' if dry_run else 'is'} {outcome} on this host"]
     if changed and not dry_run:
         allow_list.write_allowed(paths.ALLOWED, after)
     return {"place": place, "allowed": after, "dry_run": dry_run, "changed": changed}
 
 
-def _find_place(storage: Storage) -> str:
+def _find_location(storage: Storage) -> str:
     """Return a storage's location in the form used in the allow list.
 
     If the symbolic links in its path cannot be resolved, return the unresolved path.
     """
     with suppress(ClientError):
-        return call_within(_TIMEOUT, partial(allow_list.place_of, storage), "")
+        return call_within(_TIMEOUT, partial(allow_list.location_of, storage), "")
     return os.path.normpath("/" + storage.location.lstrip("/"))
 
 
@@ -115,7 +115,7 @@ def allow_configured(
         return
     listed, sentences = allow_list.read_allowed(paths.ALLOWED), []
     for storage in Storages(*read()).usable():
-        place = _find_place(storage)
+        place = _find_location(storage)
         if place not in listed and allow_list.is_dangerous(place):
             warn(f"storage {storage.name} is not allowed for guests: {place} is a system directory")
             continue
@@ -143,14 +143,14 @@ def show_unallowed(text: str, node: str, warn: Callable[[str], None]) -> None:
     node: this node's name.
     """
     listed = allow_list.read_allowed(paths.ALLOWED)
-    places = ((storage.name, _find_place(storage)) for storage in Storages(text, node).usable())
+    places = ((storage.name, _find_location(storage)) for storage in Storages(text, node).usable())
     unallowed = list(islice(((name, place) for name, place in places if place not in listed), _MAX_SHOWN + 1))
     for name, place in unallowed[:_MAX_SHOWN]:
-        if allow_list.is_dangerous(place) or len(place) > _MAX_PLACE:
-            advice = f"this host cannot allow its location, {place[:_MAX_PLACE]}"
+        if allow_list.is_dangerous(place) or len(place) > _MAX_LOCATION:
+            advice = f"this host cannot allow its location, {place[:_MAX_LOCATION]}"
         else:
             advice = f"to let guests on this host use it, run: {allow_list.advise(place)}"
-        warn(printable(f"the cluster has the storage {name[:_MAX_PLACE]}; {advice}"))
+        warn(printable(f"the cluster has the storage {name[:_MAX_LOCATION]}; {advice}"))
     if len(unallowed) > _MAX_SHOWN:
         warn("the cluster has more storages that this host does not allow; see `clusterctl storage list`")
 

@@ -9,8 +9,8 @@ from clusterd.text import format_ids
 if TYPE_CHECKING:
     from guests.admin.affinity import RuleRow
     from guests.admin.drain import Drained
-    from guests.admin.ha import Protected
-    from guests.admin.recovery import Takeover
+    from guests.admin.ha import HaAdded
+    from guests.admin.recovery import RecoveryRisks
 
 
 def describe_start(command: str) -> str:
@@ -18,9 +18,9 @@ def describe_start(command: str) -> str:
     return f"To start it, run: {command}"
 
 
-def describe_takeover(takeover: Takeover, start_command: str) -> str:
+def describe_recovery(risks: RecoveryRisks, start_command: str) -> str:
     """Describe how a guest starts on the node that has taken it."""
-    return "It is an HA guest, so it starts automatically." if takeover.protected else describe_start(start_command)
+    return "It is an HA guest, so it starts automatically." if risks.protected else describe_start(start_command)
 
 
 def describe_remaining(result: Drained) -> str:
@@ -33,7 +33,7 @@ def describe_remaining(result: Drained) -> str:
     )
 
 
-def describe_protection(result: Protected, owner: str) -> list[str]:
+def describe_ha(result: HaAdded, owner: str) -> list[str]:
     """Describe what happens to a protected guest without quorum, and if its node `owner` fails."""
     after, nodes = f"{result['restart_after_s']:g} s", " or ".join(result["nodes"])
     fenced = f"The VM is stopped if its node has no quorum for {result['grace_period_s']} s (the grace period)."

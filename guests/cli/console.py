@@ -38,7 +38,7 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
     """
     if ui.json:
         raise UsageError("a console has no --json")
-    guest, keys, screen = await session.read_guest(vmid), asyncio.Queue[bytes](1), _Screen(ui)
+    guest, keys, display = await session.read_guest(vmid), asyncio.Queue[bytes](1), _Display(ui)
     await session.join_group()
     ui.prepare_stream()
     reading, waiting = asyncio.create_task(_read_keys(keys)), None
@@ -49,22 +49,22 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
                 exchange, node = await session.join_group(), await tree.require_node(session.cluster, guest.node)
                 try:
                     async with exchange.call(
-                        node, "console", vmid=vmid, backlog=_ALL if screen.run else _RECENT
+                        node, "console", vmid=vmid, backlog=_ALL if display.run else _RECENT
                     ) as call:
-                        screen.on_attached(guest.node, await call.expect("attached"))
+                        display.on_attached(guest.node, await call.expect("attached"))
                         _notify(f"VM {vmid} on {guest.node}; {leave}")
                         waiting = None
-                        if not await _relay(screen, call, keys, reading):
+                        if not await _relay(display, call, keys, reading):
                             return
                 except Conflict:
-                    if not screen.run:
+                    if not display.run:
                         raise
                 before, guest = guest.node, await session.read_guest(vmid)
                 if guest.node == before:
                     _notify(f"VM {vmid} is off")
                     return
             except (Failed, OutcomeUnknown, NoDaemon, Timeout) as error:
-                if not screen.run or (waiting and not waiting.left):
+                if not display.run or (waiting and not waiting.left):
                     raise
                 if waiting is None:
                     _notify(f"{error.message}; waiting for it, {leave}")
@@ -75,7 +75,7 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
                     guest = await session.read_guest(vmid)
 
 
-class _Screen:
+class _Display:
     """Shows a guest's output, without repeating any of it after a new connection.
 
     run: the node and the start time of the QEMU that was last attached, or None.
@@ -97,13 +97,13 @@ class _Screen:
         self._shown = max(self._shown, self._received)
 
 
-async def _relay(screen: _Screen, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
+async def _relay(display: _Display, call: Call, keys: asyncio.Queue[bytes], reading: asyncio.Task[None]) -> bool:
     """Relay the console's input and output. Return True when QEMU exits, or False when the user detaches."""
 
     async def show() -> None:
         while (message := await call.receive()).kind != "done":
             if isinstance(data := message.fields.get("data"), bytes):
-                screen.on_output(data)
+                display.on_output(data)
 
     async def send() -> None:
         while True:

@@ -19,7 +19,7 @@ from guests.admin.create import (
     create_guest,
     destroy_guest,
     parse_disk,
-    reserve_number,
+    reserve_vmid,
 )
 from guests.admin.renaming import renumber_guest
 from guests.admin.session import Session
@@ -116,5 +116,5 @@ async def next_id(ui: Terminal, session: Session, dry_run: bool) -> None:
     The ID stays reserved for one hour. The option next-id in datacenter.cfg sets
     the range of IDs.
     """
-    result = await reserve_number(session.cluster, dry_run=dry_run)
+    result = await reserve_vmid(session.cluster, dry_run=dry_run)
     ui.print_answer(result, lambda: str(result["id"]))

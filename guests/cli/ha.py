@@ -10,25 +10,24 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import number
 from guests.admin import ha
 from guests.admin.session import Session
-from guests.admin.summaries import describe_protection
+from guests.admin.summaries import describe_ha
 from guests.cli.runner import guest_id, print_result, with_session
-from guests.config.ha_settings import DEFAULT_PATIENCE, MAX_PATIENCE
+from guests.config.ha_settings import DEFAULT_GRACE_PERIOD, MAX_GRACE_PERIOD
 
 
 @command
 @guest_id
 @click.option(
     "--grace-period",
-    "patience",
     metavar="S",
-    type=number(1, MAX_PATIENCE),
-    default=DEFAULT_PATIENCE,
-    help=f"seconds that it may run without quorum; default: {DEFAULT_PATIENCE}",
+    type=number(1, MAX_GRACE_PERIOD),
+    default=DEFAULT_GRACE_PERIOD,
+    help=f"seconds that it may run without quorum; default: {DEFAULT_GRACE_PERIOD}",
 )
-@old_spelling("--patience", "patience", metavar="S", type=number(1, MAX_PATIENCE))
+@old_spelling("--patience", "grace_period", metavar="S", type=number(1, MAX_GRACE_PERIOD))
 @options.dry_run
 @with_session
-async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_run: bool) -> None:
+async def add_to_ha(ui: Terminal, session: Session, vmid: int, grace_period: int, dry_run: bool) -> None:
     """Restart a guest automatically if its node fails.
 
     If the guest's node has no quorum for the grace period, that node powers the
@@ -40,17 +39,17 @@ async def protect(ui: Terminal, session: Session, vmid: int, patience: int, dry_
     would be lost. Use `clusterctl guest recover` for such a guest.
     """
     guest = await session.read_guest(vmid)
-    result = await ha.protect(session, guest, patience, dry_run=dry_run)
-    print_result(ui, result, *describe_protection(result, guest.node))
+    result = await ha.add_to_ha(session, guest, grace_period, dry_run=dry_run)
+    print_result(ui, result, *describe_ha(result, guest.node))
 
 
 @command
 @guest_id
 @with_session
-async def unprotect(ui: Terminal, session: Session, vmid: int) -> None:
+async def remove_from_ha(ui: Terminal, session: Session, vmid: int) -> None:
     """Turn HA off for a guest.
 
     The guest keeps running. It is no longer powered off when its node loses
     quorum, and no longer restarted automatically.
     """
-    print_result(ui, await ha.unprotect(session, vmid))
+    print_result(ui, await ha.remove_from_ha(session, vmid))

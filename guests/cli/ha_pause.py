@@ -24,7 +24,7 @@ from guests.config.ha_pause import parse_length
     help="resume HA after T; default: 30m, at most 1d",
 )
 @with_session
-async def on(ui: Terminal, session: Session, seconds: int) -> None:
+async def pause(ui: Terminal, session: Session, seconds: int) -> None:
     """Pause HA in the whole cluster.
 
     Use this before you interrupt the network, for example to reboot a switch. HA
@@ -32,7 +32,7 @@ async def on(ui: Terminal, session: Session, seconds: int) -> None:
     To change the end of the pause, run the command again. Fencing by Pacemaker,
     DLM and sbd is not paused.
     """
-    result = await ha_pause.turn_on(session, seconds)
+    result = await ha_pause.pause_ha(session, seconds)
     notes = (
         [f"HA resumes at {format_moment(end)}. To resume it earlier, run: clusterctl ha resume"]
         if (end := result["until"])
@@ -43,6 +43,6 @@ async def on(ui: Terminal, session: Session, seconds: int) -> None:
 
 @command
 @with_session
-async def off(ui: Terminal, session: Session) -> None:
+async def resume(ui: Terminal, session: Session) -> None:
     """Resume HA after a pause."""
-    print_result(ui, await ha_pause.turn_off(session))
+    print_result(ui, await ha_pause.resume_ha(session))

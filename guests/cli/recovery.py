@@ -12,9 +12,9 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER
 from clusterd.text import format_age
 from guests.admin import recovery
-from guests.admin.recovery import Takeover
+from guests.admin.recovery import RecoveryRisks
 from guests.admin.session import Session
-from guests.admin.summaries import describe_takeover
+from guests.admin.summaries import describe_recovery
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 
 
@@ -27,7 +27,7 @@ from guests.cli.runner import ask_user, guest_id, print_result, start_command, w
 @old_spelling("--use-copy", "use_replica", is_flag=True)
 @options.dry_run
 @with_session
-async def take(
+async def recover(
     ui: Terminal,
     session: Session,
     vmid: int,
@@ -44,13 +44,13 @@ async def take(
     """
     notes = []
 
-    async def confirm(takeover: Takeover) -> None:
-        if not takeover.fenced:
+    async def confirm(risks: RecoveryRisks) -> None:
+        if not risks.fenced:
             await ask_user(session, f"Is {source} powered off?", yes)
-        if takeover.copy_time:
-            age = format_age(time.time() - takeover.copy_time)
+        if risks.replica_time:
+            age = format_age(time.time() - risks.replica_time)
             await ask_user(session, f"Use the replica, which is {age} old?", use_replica, "--use-replica")
-        notes.append(describe_takeover(takeover, start_command(ui, vmid)))
+        notes.append(describe_recovery(risks, start_command(ui, vmid)))
 
-    result = await recovery.take(session, vmid, source, to or None, confirm, dry_run=dry_run)
+    result = await recovery.recover(session, vmid, source, to or None, confirm, dry_run=dry_run)
     print_result(ui, result, *notes)

@@ -18,11 +18,11 @@ GUEST = Group(
         "renumber": "guests.cli.create:renumber",
         **{word: f"guests.cli.power:{word}" for word in ("start", "shutdown", "stop", "reset")},
         "console": "guests.cli.console:console",
-        "vnc": "guests.cli.vnc:screen",
+        "vnc": "guests.cli.vnc:vnc",
         "log": "guests.cli.show:log",
         "migrate": "guests.cli.migration:migrate",
         "drain": "guests.cli.migration:drain",
-        "recover": "guests.cli.recovery:take",
+        "recover": "guests.cli.recovery:recover",
         "replicate": "guests.cli.replication:replicate",
         "rule": "guests.cli.affinity:rule",
         "backup": "guests.cli.backups:backup",
@@ -34,8 +34,8 @@ GUEST = Group(
     aliases={  # the words of version 0.4.0
         "take": "recover",
         "screen": "vnc",
-        "protect": "guests.cli.ha:protect",
-        "unprotect": "guests.cli.ha:unprotect",
+        "protect": "guests.cli.ha:add_to_ha",
+        "unprotect": "guests.cli.ha:remove_from_ha",
     },
     topics={
         "list, status, log": "Show all guests, one guest, or its events",
@@ -51,10 +51,10 @@ HA = Group(
     "Manage high availability (HA): restart guests when their node fails.",
     {
         "status": "guests.cli.ha_status:status",
-        "add": "guests.cli.ha:protect",
-        "remove": "guests.cli.ha:unprotect",
-        "pause": "guests.cli.ha_pause:on",
-        "resume": "guests.cli.ha_pause:off",
+        "add": "guests.cli.ha:add_to_ha",
+        "remove": "guests.cli.ha:remove_from_ha",
+        "pause": "guests.cli.ha_pause:pause",
+        "resume": "guests.cli.ha_pause:resume",
     },
     aliases={"on": "pause", "off": "resume"},  # `maintenance on` and `off` of version 0.4.0
 )

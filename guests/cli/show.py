@@ -20,7 +20,7 @@ from guests.admin.session import Session
 from guests.admin.summaries import describe_rule
 from guests.cli.runner import guest_id, with_session
 from guests.cluster import tree
-from guests.cluster.overview import CopyRow, GuestRow, describe_hardware, describe_state, find_ignored, read_overview
+from guests.cluster.overview import GuestRow, ReplicaRow, describe_hardware, describe_state, find_ignored, read_overview
 from guests.config.backup_plan import parse_plan
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     def human() -> RenderableType:
         from clusterd.cli.render import facts
 
-        patience = row["grace_period_s"]
+        grace_period = row["grace_period_s"]
         return facts(
             ("VM", printable(f"{row['id']} ({row['name']})")),
             ("Node", row["node"]),
@@ -62,8 +62,8 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
             *([("On this node for", format_age(time.time() - row["since"]))] if row["since"] else []),
             *((label, printable(text)) for label, text in describe_hardware(guest, row)),
             ("Start at boot", "yes" if row["onboot"] else "no"),
-            ("HA", f"yes, with a grace period of {patience} s" if patience else "no"),
-            *(("Replica", printable(_describe_copy(copy))) for copy in row["replicas"]),
+            ("HA", f"yes, with a grace period of {grace_period} s" if grace_period else "no"),
+            *(("Replica", printable(_describe_replica(replica))) for replica in row["replicas"]),
             *(("Affinity", printable(describe_rule(rule))) for rule in rules),
             *([("Backups", describe_plan(plan))] if plan else []),
             ("Configuration", guest.path),
@@ -94,7 +94,7 @@ def _table(rows: list[GuestRow]) -> RenderableType:
     table = new_table(("ID", "right"), *left, ("Memory", "right"), ("Options", "left"))
     for row in rows:
         options = [*(["onboot"] if row["onboot"] else []), *(["HA"] if row["grace_period_s"] else [])]
-        options += [f"replica on {copy['node']}" for copy in row["replicas"]]
+        options += [f"replica on {replica['node']}" for replica in row["replicas"]]
         options += ["changes pending"] if row["pending"] else []
         memory = format_size(row["memory_mib"] << 20) if row["memory_mib"] else "-"
         table.add_row(
@@ -114,6 +114,6 @@ def _state(row: GuestRow) -> Text:
     )
 
 
-def _describe_copy(copy: CopyRow) -> str:
-    age = f"{format_age(time.time() - copy['time'])} old" if copy["time"] else "age unknown"
-    return f"on {copy['node']}, {age}" + (f", every {format_age(copy['every_s'])}" if copy["every_s"] else "")
+def _describe_replica(replica: ReplicaRow) -> str:
+    age = f"{format_age(time.time() - replica['time'])} old" if replica["time"] else "age unknown"
+    return f"on {replica['node']}, {age}" + (f", every {format_age(replica['every_s'])}" if replica["every_s"] else "")

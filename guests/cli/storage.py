@@ -74,6 +74,6 @@ def _require_host(ui: Terminal) -> None:
         raise UsageError("this command changes this host, which is not the selected node", "a lab allows all storages")
 
 
-def _print_change(ui: Terminal, result: storage.PlaceChanged, outcome: str) -> None:
+def _print_change(ui: Terminal, result: storage.LocationChanged, outcome: str) -> None:
     unchanged = f"{result['place']} is already {outcome} on this host; nothing was changed"
     ui.print_answer(result, lambda: printable(next(iter(result["changed"]), unchanged)))

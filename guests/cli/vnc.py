@@ -14,7 +14,7 @@ from guests.cluster.overview import consoles_of
 @command
 @guest_id
 @with_session
-async def screen(ui: Terminal, session: Session, vmid: int) -> None:
+async def vnc(ui: Terminal, session: Session, vmid: int) -> None:
     """Print the web address of a VM's console.
 
     Open the address in a browser to see the graphical console (VNC). Only

@@ -8,11 +8,11 @@ from contextlib import suppress
 from clusterd.control.codes import MAX_STOP_RANK
 from guests.cluster.tree import Guest
 from guests.config.guest_file import is_set, read_keys
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.config.machine import Startup, parse_startup
 
 
-def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]) -> list[Guest]:
+def choose_guests(guests: Iterable[Guest], ha_guests: Mapping[int, HaSettings]) -> list[Guest]:
     """Return the guests to start at boot, in start-up order.
 
     A protected guest is included if it was running before. Any other guest is included if `onboot` is set.
@@ -20,7 +20,7 @@ def choose_guests(guests: Iterable[Guest], protections: Mapping[int, Protection]
     wanted = [
         guest
         for guest in guests
-        if (protections[guest.vmid].node if guest.vmid in protections else is_set(guest.keys, "onboot"))
+        if (ha_guests[guest.vmid].node if guest.vmid in ha_guests else is_set(guest.keys, "onboot"))
         and not is_set(guest.keys, "template")
     ]
     return sorted(wanted, key=lambda guest: rank_of(guest.text))

@@ -29,7 +29,7 @@ class Away(NamedTuple):
 async def read_all(cluster: AsyncClient) -> dict[int, Away]:
     """Return guest number -> record. Invalid files are skipped."""
     found = {}
-    for vmid, file in (await tree.read_numbered(cluster, AWAY_GUESTS)).items():
+    for vmid, file in (await tree.read_by_vmid(cluster, AWAY_GUESTS)).items():
         keys = {"home": "", "stopped": "0", **read_keys(file.text)}
         with suppress(ValueError):
             found[vmid] = Away(*(parse_number(keys[key], 0, 1 << 32) for key in Away._fields))

@@ -11,7 +11,7 @@ from clusterd.paths import REPLICATION_JOBS
 from guests.cluster import reports, tree
 from guests.cluster.reports import GuestState, Report
 from guests.config import jobs
-from guests.config.devices import CARD_KEY, VOLUME_KEY
+from guests.config.devices import NIC_KEY, VOLUME_KEY
 from guests.config.editing import UNUSED_KEY
 from guests.config.guest_file import is_set, memory_of
 from guests.config.machine import parse_machine
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 _PROXMOX_VALUE = "kv/version-info"  # Proxmox VE's pvestatd publishes it on each of its nodes
 
 
-class CopyRow(TypedDict):
+class ReplicaRow(TypedDict):
     """A replication job, which copies a guest's local disks to another node.
 
     every_s: seconds between two runs; None if the job's schedule is not supported.
@@ -59,7 +59,7 @@ class GuestRow(TypedDict):
     memory_mib: int | None
     onboot: bool
     grace_period_s: int | None
-    replicas: list[CopyRow]
+    replicas: list[ReplicaRow]
     template: bool
     pending: list[str]
     addresses: list[str]
@@ -87,11 +87,11 @@ async def read_reports(cluster: AsyncClient) -> dict[str, Report]:
 async def read_overview(cluster: AsyncClient) -> Overview:
     nodes, reported = (await cluster.nodes())["nodes"], await read_reports(cluster)
     online = {node["name"] for node in nodes if node["online"]}
-    protections = await tree.read_protections(cluster)
-    copies: dict[int, list[CopyRow]] = {}
+    ha_guests = await tree.read_ha_guests(cluster)
+    replicas: dict[int, list[ReplicaRow]] = {}
     for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text):
-        made = reported[job.target].copies.get(job.vmid) if job.target in reported else None
-        copies.setdefault(job.vmid, []).append(
+        made = reported[job.target].replicas.get(job.vmid) if job.target in reported else None
+        replicas.setdefault(job.vmid, []).append(
             {"job": job.name, "node": job.target, "every_s": job.every, "time": made}
         )
     rows: list[GuestRow] = []
@@ -108,8 +108,8 @@ async def read_overview(cluster: AsyncClient) -> Overview:
                 "since": state.since or None,
                 "memory_mib": memory_of(keys),
                 "onboot": is_set(keys, "onboot"),
-                "grace_period_s": protections[guest.vmid].patience if guest.vmid in protections else None,
-                "replicas": copies.get(guest.vmid, []),
+                "grace_period_s": ha_guests[guest.vmid].grace_period if guest.vmid in ha_guests else None,
+                "replicas": replicas.get(guest.vmid, []),
                 "template": is_set(keys, "template"),
                 "pending": state.pending.split(),
                 "addresses": state.addresses.split(),
@@ -195,6 +195,6 @@ def describe_hardware(guest: tree.Guest, row: GuestRow) -> list[tuple[str, str]]
             for key, value in keys.items()
             if VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
         ),
-        *((f"Network {key}", value) for key, value in keys.items() if CARD_KEY.fullmatch(key)),
+        *((f"Network {key}", value) for key, value in keys.items() if NIC_KEY.fullmatch(key)),
         *((label, text) for label, text in notes.items() if text),
     ]

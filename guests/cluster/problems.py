@@ -10,8 +10,8 @@ from clusterd.paths import MAINTENANCE_WINDOW, UNPROTECTED_GUESTS
 from clusterd.text import format_moment, is_asleep, label_list, suggest_waking
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
-from guests.config.ha_pause import parse_window
-from guests.config.suspended_ha import parse_unprotected
+from guests.config.ha_pause import parse_pause
+from guests.config.suspended_ha import parse_suspended_ha
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Problem, Status, StatusValue
@@ -43,14 +43,14 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
     """
     reports, owners = current_reports(values, status["nodes"], status["time"]), parse_owners(files[".vmlist"])
     found: list[Problem] = []
-    if (window := parse_window(files.get(MAINTENANCE_WINDOW, ""))).seconds:
-        end = format_moment(window.since + window.seconds)
+    if (pause := parse_pause(files.get(MAINTENANCE_WINDOW, ""))).seconds:
+        end = format_moment(pause.since + pause.seconds)
         text = f"HA is paused until {end}: HA guests are neither fenced nor restarted"
         fix = after_quorum("clusterctl ha resume", status)
-        found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=window.since), None))
-    for vmid, patience in sorted(parse_unprotected(files.get(UNPROTECTED_GUESTS, "")).items()):
+        found.append(_to_problem(Trouble("warning", text, fix, code="maintenance", since=pause.since), None))
+    for vmid, grace_period in sorted(parse_suspended_ha(files.get(UNPROTECTED_GUESTS, "")).items()):
         if vmid in owners:
-            found.append(_suspended_problem(status, vmid, patience, reports.get(owners[vmid])))
+            found.append(_suspended_problem(status, vmid, grace_period, reports.get(owners[vmid])))
     for node in status["nodes"] if reports else ():
         name = node["name"]
         own = sorted(vmid for vmid, owner in owners.items() if owner == name)
@@ -71,39 +71,39 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
     return found
 
 
-def _suspended_problem(status: Status, vmid: int, patience: int, report: Report | None) -> Problem:
+def _suspended_problem(status: Status, vmid: int, grace_period: int, report: Report | None) -> Problem:
     """Return the problem of a guest that version 0.4.0 has left unprotected. report: that of the guest's node."""
     text = f"VM {vmid} is no longer an HA guest: `node sleep` of version 0.4.0 turned its HA off"
-    protect = f"Run `clusterctl ha add {vmid} --grace-period {patience}`"
+    add_to_ha = f"Run `clusterctl ha add {vmid} --grace-period {grace_period}`"
     if report is None or vmid not in report.guests:  # `protect` leaves a stopped guest off
-        protect += f", and `clusterctl guest start {vmid}` if it should run"
+        add_to_ha += f", and `clusterctl guest start {vmid}` if it should run"
     if waking := suggest_waking(status["nodes"]):  # for their votes, or for a replica of its disks
-        protect = f"{waking[0].upper()}{waking[1:]}. {protect}"
-    fix = f"{protect}. To leave HA off instead, run only `clusterctl ha remove {vmid}`"
+        add_to_ha = f"{waking[0].upper()}{waking[1:]}. {add_to_ha}"
+    fix = f"{add_to_ha}. To leave HA off instead, run only `clusterctl ha remove {vmid}`"
     return _to_problem(Trouble("warning", text, after_quorum(fix, status), code="guest_unprotected", guest=vmid), None)
 
 
 def _advise(status: Status, node: str, guests: list[int], files: dict[str, str], reports: dict[str, Report]) -> str:
     """Return advice on how to recover the guests of an offline node."""
-    from guests.cluster.recovery_nodes import advise_repair, find_takers
+    from guests.cluster.recovery_nodes import advise_repair, find_recovery_nodes
 
-    takers = {
-        vmid: find_takers(vmid, files[path], files, reports)
+    recovery_nodes = {
+        vmid: find_recovery_nodes(vmid, files[path], files, reports)
         for vmid in guests
         if (path := guest_path(node, vmid)) in files
     }
     sentences = []
     repairs = {
         vmid: advise_repair(vmid, files[guest_path(node, vmid)], files, reports)
-        for vmid, nodes in takers.items()
+        for vmid, nodes in recovery_nodes.items()
         if not nodes
     }
     if repair := next(filter(None, repairs.values()), ""):
         sentences.append(f"Bring {node} back, or {repair}")
     if stuck := [vmid for vmid, repair in repairs.items() if not repair]:
         sentences.append(f"Bring {node} back: no other node has the disks of {label_list('VM', stuck)}")
-    if free := next((vmid for vmid, nodes in takers.items() if nodes), None):
-        command = f"clusterctl guest recover {free} --from {node} --to {takers[free][0]}"
+    if free := next((vmid for vmid, nodes in recovery_nodes.items() if nodes), None):
+        command = f"clusterctl guest recover {free} --from {node} --to {recovery_nodes[free][0]}"
         sentences.append(after_quorum(f"If {node} is powered off and will not return soon: {command}", status))
     return ". ".join(sentences)
 

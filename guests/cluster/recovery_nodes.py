@@ -16,7 +16,7 @@ from guests.config.storage import Storages
 SHARED_FILES = STORAGES, REPLICATION_JOBS
 
 
-def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> list[str]:
+def find_recovery_nodes(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> list[str]:
     """Return the nodes that can take over a guest, starting with the one that has the newest copy of its disks.
 
     A node must be allowed to use all of the guest's storages. If the guest has local disks, the node also needs a copy.
@@ -27,7 +27,7 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
     """
     targets = {job.target for job in jobs.read_jobs(files.get(REPLICATION_JOBS, "")) if job.vmid == vmid}
     found = []
-    for name, report in sorted(reports.items(), key=lambda one: (-one[1].copies.get(vmid, 0), one[0])):
+    for name, report in sorted(reports.items(), key=lambda one: (-one[1].replicas.get(vmid, 0), one[0])):
         try:
             storages, disks = Storages(files.get(STORAGES, ""), name), parse_machine(vmid, text).disks
             local, needed = storages.local_volumes(disks), storages.volumes(disks).values()
@@ -35,7 +35,7 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
             continue
         if vmid in report.unable or any(volume.storage.name in report.refused for volume in needed):
             continue
-        if not local or (name in targets and vmid in report.copies):
+        if not local or (name in targets and vmid in report.replicas):
             found.append(name)
     return found
 
@@ -43,7 +43,7 @@ def find_takers(vmid: int, text: str, files: Mapping[str, str], reports: Mapping
 def advise_repair(vmid: int, text: str, files: Mapping[str, str], reports: Mapping[str, Report]) -> str:
     """Return what to repair on a node that has a guest's disks but cannot run it, or "" if there is no such node."""
     repaired = {name: report._replace(unable={}) for name, report in reports.items() if vmid in report.unable}
-    for name in find_takers(vmid, text, files, repaired):
+    for name in find_recovery_nodes(vmid, text, files, repaired):
         return f"fix {name} so that it can run VM {vmid}: {reports[name].unable[vmid]}"
     return ""
 
@@ -53,9 +53,9 @@ async def read_repair(cluster: AsyncClient, guest: tree.Guest) -> str:
     return advise_repair(guest.vmid, guest.text, await _read_shared(cluster), await read_reports(cluster))
 
 
-async def read_takers(cluster: AsyncClient, guest: tree.Guest) -> list[str]:
-    """Read the files and reports that `find_takers` needs, and return its result."""
-    return find_takers(guest.vmid, guest.text, await _read_shared(cluster), await read_reports(cluster))
+async def read_recovery_nodes(cluster: AsyncClient, guest: tree.Guest) -> list[str]:
+    """Read the files and reports that `find_recovery_nodes` needs, and return its result."""
+    return find_recovery_nodes(guest.vmid, guest.text, await _read_shared(cluster), await read_reports(cluster))
 
 
 async def _read_shared(cluster: AsyncClient) -> dict[str, str]:

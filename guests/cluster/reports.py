@@ -77,26 +77,40 @@ class Report(NamedTuple):
     time: int
     memory: int
     guests: dict[int, GuestState]
-    copies: dict[int, int]
+    replicas: dict[int, int]
     troubles: list[Trouble]
     refused: tuple[str, ...] = ()
     unable: Mapping[int, str] = MappingProxyType({})
     level: int = 0
 
     def encode(self) -> bytes:
+        """Return the report as JSON that fits into one status value. The keys are a format that other nodes read."""
         troubles = [
             one._replace(text=one.text[:_MAX_TEXT], fix=one.fix[:_MAX_TEXT]) for one in self.troubles[:_MAX_TROUBLES]
         ]
-        unable: dict[str, list[int]] = {}
-        for vmid, reason in self.unable.items():
-            has_room = reason[:_MAX_TEXT] in unable or len(unable) < _MAX_REASONS
-            unable.setdefault(reason[:_MAX_TEXT] if has_room else "it lacks something that the VM needs", []).append(
-                vmid
-            )
-        for length in (len(GuestState._fields), 4):  # with hundreds of guests, the last fields may not fit
-            guests = {vmid: one[: length if any(one[2:length]) else 2] for vmid, one in self.guests.items()}
-            fields = {**self._asdict(), "guests": guests, "troubles": troubles, "unable": unable}
-            if len(data := json.dumps(fields, separators=(",", ":")).encode()) <= _MAX_BYTES:
+
+        # Many guests share the same reason, so it is sent only once.
+        guests_by_reason: dict[str, list[int]] = {}
+        for vmid, full_reason in self.unable.items():
+            reason = full_reason[:_MAX_TEXT]
+            if reason not in guests_by_reason and len(guests_by_reason) >= _MAX_REASONS:
+                reason = "it lacks something that the VM needs"
+            guests_by_reason.setdefault(reason, []).append(vmid)
+
+        # With hundreds of guests, the last fields of their states may not fit.
+        for length in (len(GuestState._fields), 4):
+            fields = {
+                "time": self.time,
+                "memory": self.memory,
+                "guests": {vmid: one[: length if any(one[2:length]) else 2] for vmid, one in self.guests.items()},
+                "copies": self.replicas,
+                "troubles": troubles,
+                "refused": self.refused,
+                "unable": guests_by_reason,
+                "level": self.level,
+            }
+            data = json.dumps(fields, separators=(",", ":")).encode()
+            if len(data) <= _MAX_BYTES:
                 break
         return data
 

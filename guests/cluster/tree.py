@@ -34,13 +34,13 @@ from guests.cluster.majority import require_majority
 from guests.config import jobs
 from guests.config.affinity import Rules, parse_rule
 from guests.config.guest_file import guest_path, parse_owners, read_keys
-from guests.config.ha_settings import Protection, parse_protection, protection_path
-from guests.config.suspended_ha import format_unprotected, parse_unprotected
+from guests.config.ha_settings import HaSettings, ha_settings_path, parse_ha_settings
+from guests.config.suspended_ha import format_suspended_ha, parse_suspended_ha
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
-MARKS = protection_path, hold_path, away_path, rule_path, backup_plan_path
+MARKS = ha_settings_path, hold_path, away_path, rule_path, backup_plan_path
 """Each returns the path of a file that belongs to the guest with a given number, and must not outlive it."""
 _BATCH = 100  # files per request
 _RETRY = 0.1  # seconds between attempts while the outcome cannot be known
@@ -173,11 +173,11 @@ async def require_node(cluster: AsyncClient, name: str | None = None) -> Node:
     raise NotFound(f"there is no node {name or 'for this host'}; the nodes are {names}")
 
 
-async def read_protection(cluster: AsyncClient, vmid: int) -> Protection | None:
-    return parse_protection(*await read_file(cluster, protection_path(vmid)))
+async def read_ha_settings(cluster: AsyncClient, vmid: int) -> HaSettings | None:
+    return parse_ha_settings(*await read_file(cluster, ha_settings_path(vmid)))
 
 
-async def read_numbered(cluster: AsyncClient, folder: str) -> dict[int, File]:
+async def read_by_vmid(cluster: AsyncClient, folder: str) -> dict[int, File]:
     """Return the files of a folder whose names are the numbers of guests."""
     try:
         paths = [entry["path"] for entry in (await cluster.ls(folder))["entries"] if entry["type"] == "file"]
@@ -187,19 +187,17 @@ async def read_numbered(cluster: AsyncClient, folder: str) -> dict[int, File]:
     return {int(name): file for name, file in names.items() if name.isascii() and name.isdigit()}
 
 
-async def read_protections(cluster: AsyncClient) -> dict[int, Protection]:
+async def read_ha_guests(cluster: AsyncClient) -> dict[int, HaSettings]:
     """Return the protection settings of all protected guests."""
-    files = await read_numbered(cluster, PROTECTED_GUESTS)
-    return {vmid: protection for vmid, file in files.items() if (protection := parse_protection(*file))}
+    files = await read_by_vmid(cluster, PROTECTED_GUESTS)
+    return {vmid: ha_settings for vmid, file in files.items() if (ha_settings := parse_ha_settings(*file))}
 
 
 async def read_rules(cluster: AsyncClient) -> Rules:
-    return Rules(
-        {vmid: parse_rule(file.text) for vmid, file in (await read_numbered(cluster, PLACEMENT_RULES)).items()}
-    )
+    return Rules({vmid: parse_rule(file.text) for vmid, file in (await read_by_vmid(cluster, PLACEMENT_RULES)).items()})
 
 
-async def read_holders(cluster: AsyncClient, vmid: int) -> set[str]:
+async def read_replica_nodes(cluster: AsyncClient, vmid: int) -> set[str]:
     """Return the nodes to which a guest's local disks are replicated."""
     return {job.target for job in jobs.read_jobs((await read_file(cluster, REPLICATION_JOBS)).text) if job.vmid == vmid}
 
@@ -240,11 +238,11 @@ async def forget_suspension(cluster: AsyncClient, vmid: int) -> bool:
     """Remove a guest from the list that version 0.4.0 left (config/suspended_ha.py). Return True if it was listed."""
     while True:
         file = await read_file(cluster, UNPROTECTED_GUESTS)
-        listed = parse_unprotected(file.text)
+        listed = parse_suspended_ha(file.text)
         if listed.pop(vmid, None) is None:
             return False
         change = Change()
-        change.write(UNPROTECTED_GUESTS, file, format_unprotected(listed))
+        change.write(UNPROTECTED_GUESTS, file, format_suspended_ha(listed))
         with suppress(Conflict):
             await change.commit(cluster)
             return True
@@ -280,7 +278,7 @@ async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
 
     It also updates the guest's replication jobs and protection file. It fails if `to` is in maintenance or asleep.
     """
-    path, mark = guest_path(to["name"], guest.vmid), protection_path(guest.vmid)
+    path, mark = guest_path(to["name"], guest.vmid), ha_settings_path(guest.vmid)
     change = Change(conditions={guest.path: guest.revision} | dict.fromkeys(closing_paths(to["name"]), 0))
     change.parts.append({"op": "mkdir", "path": path.rpartition("/")[0], "parents": True})
     change.parts.append({"op": "mv", "path": guest.path, "to": path})
@@ -290,8 +288,8 @@ async def plan_move(cluster: AsyncClient, guest: Guest, to: Node) -> Change:
         files[REPLICATION_JOBS],
         jobs.reverse_jobs(files[REPLICATION_JOBS].text, guest.vmid, guest.node, to["name"]),
     )
-    if (protection := parse_protection(files[mark].text)) and protection.node:
-        change.write(mark, files[mark], Protection(protection.patience, to["id"]).text)
+    if (ha_settings := parse_ha_settings(files[mark].text)) and ha_settings.node:
+        change.write(mark, files[mark], HaSettings(ha_settings.grace_period, to["id"]).text)
     return change
 
 

@@ -15,18 +15,18 @@ from contextlib import suppress
 from clusterd.client import AsyncClient, Conflict, LimitExceeded
 from clusterd.paths import DATACENTER, RESERVED_IDS
 from guests.cluster.tree import Change, catch_up, read_files
-from guests.config.options import read_number_range
+from guests.config.options import read_vmid_range
 
 RESERVATION = 3600
 """Seconds for which a number stays reserved if no guest is created with it."""
 
 
-async def used_numbers(cluster: AsyncClient) -> set[int]:
+async def used_vmids(cluster: AsyncClient) -> set[int]:
     """Return the numbers of all virtual machines and containers."""
     return set(map(int, json.loads((await cluster.special(".vmlist"))["text"]).get("ids", {})))
 
 
-async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
+async def next_vmid(cluster: AsyncClient, *, reserve: bool) -> int:
     """Return the lowest guest number that is neither used nor reserved, within the range set in datacenter.cfg.
 
     Raises LimitExceeded if no number is free. Raises ConfigRefused if the range is invalid.
@@ -35,10 +35,10 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
     while True:
         await catch_up(cluster)
         files, now = await read_files(cluster, [RESERVED_IDS, DATACENTER]), time.time()
-        used = await used_numbers(cluster)
+        used = await used_vmids(cluster)
         lines = re.findall(r"^(\d{1,10}) (\d{1,12})$", files[RESERVED_IDS].text, re.M | re.ASCII)
         reserved = {int(vmid): int(until) for vmid, until in lines if int(until) > now and int(vmid) not in used}
-        numbers = read_number_range(files[DATACENTER].text)
+        numbers = read_vmid_range(files[DATACENTER].text)
         vmid = next((one for one in numbers if one not in used and one not in reserved), None)
         if vmid is None:
             text = f"all guest IDs from {numbers.start} to {numbers.stop - 1} are used or reserved"
@@ -51,7 +51,7 @@ async def next_number(cluster: AsyncClient, *, reserve: bool) -> int:
         change.write(RESERVED_IDS, files[RESERVED_IDS], text)
         with suppress(Conflict):
             await change.commit(cluster)
-            if vmid not in await used_numbers(cluster):  # from now on, `create` respects the reservation
+            if vmid not in await used_vmids(cluster):  # from now on, `create` respects the reservation
                 return vmid
 
 

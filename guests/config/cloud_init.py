@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 from urllib.parse import unquote
 
-from guests.config.devices import Card
+from guests.config.devices import Nic
 from guests.config.syntax import parse_flag, refuse_others, require_match, split_properties
 
 KEY = re.compile(r"ci(user|password|type|upgrade)|sshkeys|nameserver|searchdomain|ipconfig[0-5]")
@@ -35,7 +35,7 @@ def parse_setting(key: str, text: str) -> tuple[str, Any]:
     return key, parsers.get(key, _parse_subnets)(text)
 
 
-def seed_files(name: str, settings: Mapping[str, Any], cards: Iterable[Card]) -> dict[str, str]:
+def seed_files(name: str, settings: Mapping[str, Any], nics: Iterable[Nic]) -> dict[str, str]:
     """Return the name and the text of each file of a guest's seed.
 
     The instance id is a hash of the other files. cloud-init therefore runs again after a change, but not after a move.
@@ -53,9 +53,9 @@ def seed_files(name: str, settings: Mapping[str, Any], cards: Iterable[Card]) ->
         "package_upgrade": settings.get("ciupgrade", True),
     }
     network: list[dict[str, object]] = [
-        {"type": "physical", "name": f"eth{card.index}", "mac_address": card.mac.lower(), "subnets": subnets}
-        for card in cards
-        if (subnets := settings.get(f"ipconfig{card.index}"))
+        {"type": "physical", "name": f"eth{nic.index}", "mac_address": nic.mac.lower(), "subnets": subnets}
+        for nic in nics
+        if (subnets := settings.get(f"ipconfig{nic.index}"))
     ]
     files = {"user-data": "#cloud-config\n" + json.dumps({key: value for key, value in user.items() if value})}
     if network:  # otherwise, cloud-init uses DHCP

@@ -11,8 +11,8 @@ DISK_KEY = re.compile(r"(scsi)([12]?\d|30)|(virtio|sata)([0-5])|(ide)([0-3])", r
 EFI_DISK, TPM_DISK = "efidisk0", "tpmstate0"
 VOLUME_KEY = re.compile(rf"{DISK_KEY.pattern}|{EFI_DISK}|{TPM_DISK}", re.ASCII)
 """The keys of disks and CD drives, and of the small volumes that keep the EFI variables and the TPM's state."""
-CARD_KEY = re.compile(r"net([0-5])")
-CARD_MODELS = {"virtio": "virtio-net-pci", **{name: name for name in ("e1000", "e1000e", "rtl8139", "vmxnet3")}}
+NIC_KEY = re.compile(r"net([0-5])")
+NIC_MODELS = {"virtio": "virtio-net-pci", **{name: name for name in ("e1000", "e1000e", "rtl8139", "vmxnet3")}}
 """The name in the file -> QEMU's device."""
 _CACHES = {
     "none": (True, True),
@@ -27,7 +27,7 @@ _DISK_TUNING = re.compile(r"iothread|aio|queues|replicate|detect_zeroes|(m?bps|i
 _SEED = re.compile(r"([\w.-]+:)?(\d+/)?(vm-\d+-)?cloudinit(\.\w+)?")
 _VARIABLES = {"2m": 128 << 10, "4m": 528 << 10}
 """The value of efitype -> the size of the EFI variables in bytes."""
-_CARD_TUNING = ("firewall", "queues", "rate")
+_NIC_TUNING = ("firewall", "queues", "rate")
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class Disk:
 
 
 @dataclass(frozen=True, slots=True)
-class Card:
+class Nic:
     """A network card.
 
     tag, mtu: 0 if not set. An MTU of 1 stands for that of the bridge.
@@ -126,22 +126,22 @@ def parse_disk(key: str, text: str) -> Disk:
     return disk
 
 
-def parse_card(key: str, text: str) -> Card:
-    """Parse a line whose key matches CARD_KEY. Raises ValueError."""
+def parse_nic(key: str, text: str) -> Nic:
+    """Parse a line whose key matches NIC_KEY. Raises ValueError."""
     given = split_properties(text, "model")
-    for model in CARD_MODELS.keys() & given.keys():
+    for model in NIC_MODELS.keys() & given.keys():
         given |= {"model": model, "macaddr": given.pop(model)}
     if "macaddr" not in given or "bridge" not in given:
-        raise ValueError(f"expected MODEL=MAC,bridge=NAME, with one of the models {', '.join(CARD_MODELS)}")
-    card = Card(
+        raise ValueError(f"expected MODEL=MAC,bridge=NAME, with one of the models {', '.join(NIC_MODELS)}")
+    nic = Nic(
         key=key,
         index=int(key.removeprefix("net")),
-        model=require_match("|".join(CARD_MODELS), given.pop("model", "")),
+        model=require_match("|".join(NIC_MODELS), given.pop("model", "")),
         mac=require_match(r"([0-9A-Fa-f]{2}:){5}[0-9A-Fa-f]{2}", given.pop("macaddr")),
         bridge=require_match(r"\w[\w.-]{0,14}", given.pop("bridge")),
         tag=parse_number(given.pop("tag"), 1, 4094) if "tag" in given else 0,
         mtu=parse_number(given.pop("mtu"), 1, 65520) if "mtu" in given else 0,
-        ignored=tuple(name for name in _CARD_TUNING if given.get(name, "0") != "0"),
+        ignored=tuple(name for name in _NIC_TUNING if given.get(name, "0") != "0"),
     )
-    refuse_others(given, _CARD_TUNING)
-    return card
+    refuse_others(given, _NIC_TUNING)
+    return nic

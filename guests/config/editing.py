@@ -8,7 +8,7 @@ import uuid
 from collections.abc import Collection, Mapping, Sequence
 from itertools import count
 
-from guests.config.devices import CARD_KEY, CARD_MODELS, VOLUME_KEY, parse_disk
+from guests.config.devices import NIC_KEY, NIC_MODELS, VOLUME_KEY, parse_disk
 from guests.config.guest_file import read_keys
 from guests.config.syntax import split_properties
 
@@ -81,7 +81,7 @@ def address_of(value: str) -> str:
 def with_address(value: str, address: str) -> str:
     """Return the value of a network card's key with a MAC address. Raises ValueError."""
     given = split_properties(value, "model")
-    model = next((name for name in CARD_MODELS if name in given), given.get("model", "virtio"))
+    model = next((name for name in NIC_MODELS if name in given), given.get("model", "virtio"))
     others = (item for item in given.items() if item[0] not in (model, "model", "macaddr"))
     return ",".join([f"{model}={address}", *map("=".join, others)])
 
@@ -101,11 +101,11 @@ def seed_volume(storage: str, is_directory: bool, vmid: int) -> str:
 
 def list_identities(keys: Mapping[str, str]) -> set[str]:
     """Return the MAC addresses and the UUID of a guest, which no other guest should have."""
-    addresses = {address_of(value) for key, value in keys.items() if CARD_KEY.fullmatch(key)}
+    addresses = {address_of(value) for key, value in keys.items() if NIC_KEY.fullmatch(key)}
     return {*addresses, *re.findall(r"uuid=([\w-]+)", keys.get("smbios1", "").lower())} - {""}
 
 
-def describe_new(keys: Mapping[str, str], disks: Sequence[str], cdrom: str, cards: Sequence[str]) -> dict[str, str]:
+def describe_new(keys: Mapping[str, str], disks: Sequence[str], cdrom: str, nics: Sequence[str]) -> dict[str, str]:
     """Return the settings for `guest create`. The guest boots from its first disk, or from its CD while that is empty.
 
     disks: such as `local:32G`.
@@ -114,7 +114,7 @@ def describe_new(keys: Mapping[str, str], disks: Sequence[str], cdrom: str, card
     settings = {"ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket", "vga": "std"}
     settings |= {f"scsi{index}": f"{disk},discard=on" for index, disk in enumerate(disks)}
     settings |= {"ide2": f"{cdrom},media=cdrom"} if cdrom else {}
-    settings |= {f"net{index}": f"virtio,{card}" for index, card in enumerate(cards)}
+    settings |= {f"net{index}": f"virtio,{nic}" for index, nic in enumerate(nics)}
     order = ["scsi0"] * bool(disks) + ["ide2"] * bool(cdrom)
     settings["boot"] = f"order={';'.join(order)}" if order else "cdn"  # whatever it gets later: disk, CD, network
     return {**settings, **keys}
@@ -135,7 +135,7 @@ def derive_keys(
         elif VOLUME_KEY.fullmatch(key):
             if (disk := parse_disk(key, value)).cdrom:
                 derived[key] = re.sub(r"(?<=[:-])\d+(?=/|-cloudinit)", str(vmid), value) if disk.seed else value
-        elif CARD_KEY.fullmatch(key) and mac_prefix is not None:
+        elif NIC_KEY.fullmatch(key) and mac_prefix is not None:
             derived[key] = with_address(value, new_address(mac_prefix))
         elif not _NOT_COPIED.fullmatch(key):
             derived.setdefault(key, value)

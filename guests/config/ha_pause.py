@@ -8,11 +8,11 @@ from clusterd.text import parse_duration
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
-MAX_WINDOW = 86400
+MAX_HA_PAUSE = 86400
 OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: they still fence and restart"
 
 
-class Window(NamedTuple):
+class HaPause(NamedTuple):
     """A maintenance window.
 
     seconds: its length, which each node counts on its own clock.
@@ -29,16 +29,16 @@ class Window(NamedTuple):
 
 def parse_length(text: str) -> int:
     """Parse the length of a new window, such as `30m`, into seconds. Raises ValueError."""
-    if (seconds := parse_duration(text)) > MAX_WINDOW:
+    if (seconds := parse_duration(text)) > MAX_HA_PAUSE:
         raise ValueError("expected at most 1d")
     return int(seconds)
 
 
-def parse_window(text: str) -> Window:
+def parse_pause(text: str) -> HaPause:
     """Parse the file. An empty or invalid text is a window of 0 seconds."""
     keys = read_keys(text)
     try:
-        seconds = parse_number(keys.get("seconds", ""), 1, MAX_WINDOW)
-        return Window(seconds, parse_number(keys.get("since", ""), 0, 1 << 33))
+        seconds = parse_number(keys.get("seconds", ""), 1, MAX_HA_PAUSE)
+        return HaPause(seconds, parse_number(keys.get("since", ""), 0, 1 << 33))
     except ValueError:
-        return Window(0, 0)
+        return HaPause(0, 0)

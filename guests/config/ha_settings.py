@@ -12,10 +12,10 @@ from clusterd.paths import PROTECTED_GUESTS
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
-DEFAULT_PATIENCE, MAX_PATIENCE = 10, 3600
+DEFAULT_GRACE_PERIOD, MAX_GRACE_PERIOD = 10, 3600
 
 
-class Protection(NamedTuple):
+class HaSettings(NamedTuple):
     """The automatic restart settings of a guest.
 
     patience: seconds for which the guest runs on a node without quorum, before it is killed.
@@ -27,7 +27,7 @@ class Protection(NamedTuple):
     In the file, the value of the key `patience` includes `relaxed`.
     """
 
-    patience: int
+    grace_period: int
     node: int
     relaxed: int = 0
     revision: int = 0
@@ -35,19 +35,19 @@ class Protection(NamedTuple):
     @property
     def text(self) -> str:
         mark = {"relaxed": self.relaxed} if self.relaxed else {}
-        return format_keys({"patience": self.patience + self.relaxed, "node": self.node, **mark})
+        return format_keys({"patience": self.grace_period + self.relaxed, "node": self.node, **mark})
 
 
-def protection_path(vmid: int) -> str:
+def ha_settings_path(vmid: int) -> str:
     return f"{PROTECTED_GUESTS}/{vmid}"
 
 
-def parse_protection(text: str, revision: int = 0) -> Protection | None:
+def parse_ha_settings(text: str, revision: int = 0) -> HaSettings | None:
     """Parse a guest's protection file. Return None if the text is empty or invalid."""
     keys = read_keys(text)
     try:
         relaxed = parse_number(keys.get("relaxed", "0"), 0, 1 << 20)
-        patience = parse_number(keys.get("patience", ""), relaxed + 1, relaxed + MAX_PATIENCE) - relaxed
-        return Protection(patience, parse_number(keys.get("node", ""), 0, 1 << 32), relaxed, revision)
+        grace_period = parse_number(keys.get("patience", ""), relaxed + 1, relaxed + MAX_GRACE_PERIOD) - relaxed
+        return HaSettings(grace_period, parse_number(keys.get("node", ""), 0, 1 << 32), relaxed, revision)
     except ValueError:
         return None

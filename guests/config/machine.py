@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from clusterd.client import ConfigRefused
 from guests.config import cloud_init
-from guests.config.devices import CARD_KEY, EFI_DISK, VOLUME_KEY, Card, Disk, parse_card, parse_disk
+from guests.config.devices import EFI_DISK, NIC_KEY, VOLUME_KEY, Disk, Nic, parse_disk, parse_nic
 from guests.config.guest_file import DEFAULT_MEMORY, parse_memory, read_keys
 from guests.config.syntax import parse_flag, parse_number, refuse_others, require_match, split_properties
 
@@ -126,7 +126,7 @@ class Machine:
     agent: bool
     controller: str
     disks: tuple[Disk, ...]
-    cards: tuple[Card, ...]
+    nics: tuple[Nic, ...]
     serials: tuple[int, ...]
     boot: tuple[str, ...]
     smbios: dict[str, str]
@@ -173,7 +173,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
     """
     reader = _Reader(text)
     read = reader.read
-    disks, cards = reader.read_all(VOLUME_KEY, parse_disk), reader.read_all(CARD_KEY, parse_card)
+    disks, nics = reader.read_all(VOLUME_KEY, parse_disk), reader.read_all(NIC_KEY, parse_nic)
     windows = read("ostype", str, "other").startswith("w")
     sockets, cores = read("sockets", _count, "1"), read("cores", _count, "1")
     read("vcpus", lambda text: require_match(str(sockets * cores), text), str(sockets * cores))
@@ -211,14 +211,14 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
         rng=read("rng0", _parse_rng, ""),
         watchdog=read("watchdog", _parse_watchdog, ""),
         audio=audio,
-        seed=cloud_init.seed_files(name, settings, cards) if has_seed else {},
+        seed=cloud_init.seed_files(name, settings, nics) if has_seed else {},
         balloon=read("balloon", str, "") != "0",
         agent=read("agent", lambda text: parse_flag(split_properties(text, "enabled").get("enabled", "0")), "0"),
         controller=CONTROLLERS[read("scsihw", lambda text: require_match("|".join(CONTROLLERS), text), "lsi")],
         disks=disks,
-        cards=cards,
+        nics=nics,
         serials=reader.read_all(re.compile("serial[0-3]"), _parse_serial),
-        boot=read("boot", lambda text: _parse_boot(text, boot_disk, disks, cards), "cdn"),
+        boot=read("boot", lambda text: _parse_boot(text, boot_disk, disks, nics), "cdn"),
         smbios=read("smbios1", _parse_smbios, ""),
         vmgenid=read("vmgenid", lambda text: "" if text in ("0", "1") else require_match(_UUID, text), "0"),
         startup=read("startup", parse_startup, ""),
@@ -229,7 +229,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
             *([f"pre-enrolled-keys of {EFI_DISK}"] if firmware and firmware.has_keys and not has_smm else []),
             *(["driver of audio0"] if audio else []),
             *(f"{name} of {disk.key}" for disk in disks for name in disk.ignored),
-            *(f"{name} of {card.key}" for card in cards for name in card.ignored),
+            *(f"{name} of {nic.key}" for nic in nics for name in nic.ignored),
         ),
     )
     unknown = [key for key in reader.left if not _NOTES.fullmatch(key) and not _TUNING.fullmatch(key)]
@@ -313,7 +313,7 @@ def _parse_serial(key: str, text: str) -> int:
     return int(key[-1])
 
 
-def _parse_boot(text: str, boot_disk: str, disks: tuple[Disk, ...], cards: tuple[Card, ...]) -> tuple[str, ...]:
+def _parse_boot(text: str, boot_disk: str, disks: tuple[Disk, ...], nics: tuple[Nic, ...]) -> tuple[str, ...]:
     """Parse `order=scsi0;net0`, or the older letters: c for the boot disk, d for CD drives, n for the network."""
     given = split_properties(text, "legacy")
     if "order" in given:
@@ -321,7 +321,7 @@ def _parse_boot(text: str, boot_disk: str, disks: tuple[Disk, ...], cards: tuple
     kinds = {
         "c": [boot_disk] if boot_disk else [disk.key for disk in disks if not disk.cdrom][:1],
         "d": [disk.key for disk in disks if disk.cdrom],
-        "n": [card.key for card in cards],
+        "n": [nic.key for nic in nics],
     }
     letters = require_match("[acdn]{0,4}", given.get("legacy", ""))
     return tuple(dict.fromkeys(key for letter in letters for key in kinds.get(letter, ())))

@@ -54,7 +54,7 @@ def read_route(text: str, option: str = "migration") -> Route:
     return Route(network, kind == "secure", _convert("bwlimit", lambda: parse_number(limit, 0, 1 << 40)))
 
 
-def read_number_range(text: str) -> range:
+def read_vmid_range(text: str) -> range:
     """Return the range of numbers for new guests, from datacenter.cfg. Raises ConfigRefused if it is invalid."""
     given = {"lower": str(LEAST_ID), "upper": str(_DEFAULT_UPPER), **read_properties(text, "next-id")}
     lower = _convert("next-id", lambda: parse_number(given["lower"], LEAST_ID, MAX_ID))

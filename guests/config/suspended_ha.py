@@ -8,19 +8,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from contextlib import suppress
 
-from guests.config.ha_settings import MAX_PATIENCE
+from guests.config.ha_settings import MAX_GRACE_PERIOD
 from guests.config.syntax import parse_number
 
 
-def parse_unprotected(text: str) -> dict[int, int]:
+def parse_suspended_ha(text: str) -> dict[int, int]:
     """Return guest number -> its usual patience in seconds. Invalid lines are skipped."""
     found = {}
     for line in text.splitlines():
-        vmid, _, patience = line.partition(": ")
+        vmid, _, grace_period = line.partition(": ")
         with suppress(ValueError):
-            found[parse_number(vmid, 1, 1 << 32)] = parse_number(patience, 1, MAX_PATIENCE)
+            found[parse_number(vmid, 1, 1 << 32)] = parse_number(grace_period, 1, MAX_GRACE_PERIOD)
     return found
 
 
-def format_unprotected(patiences: Mapping[int, int]) -> str:
-    return "".join(f"{vmid}: {patience}\n" for vmid, patience in sorted(patiences.items()))
+def format_suspended_ha(grace_periods: Mapping[int, int]) -> str:
+    return "".join(f"{vmid}: {grace_period}\n" for vmid, grace_period in sorted(grace_periods.items()))

@@ -6,7 +6,7 @@ import math
 from collections.abc import Collection, Mapping
 from enum import Enum
 
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.core.planned_work import PlannedWork
 
 MISSING_FILE_TIMEOUT = 30.0
@@ -20,22 +20,22 @@ MAX_RESTARTS, RESTART_WINDOW = 3, 600.0
 class Duty(Enum):
     NONE = "none"
     START = "start"
-    GUARD = "guard"  # give the guard the patience that the tree has
+    FENCE = "guard"  # give the guard the patience that the tree has
     REFUSE = "refuse"  # the file was moved by hand, so the guest may still run on the node that its protection names
 
 
-def find_duty(protection: Protection, me: int, patience: int | None, planned: PlannedWork) -> Duty:
+def find_duty(ha_settings: HaSettings, me: int, grace_period: int | None, planned: PlannedWork) -> Duty:
     """Decide what the owner of a protected guest must do.
 
     patience: the one that the guard has, 0 if it has none; None if the guest is not running.
     """
-    if not protection.node:
+    if not ha_settings.node:
         return Duty.NONE
-    if protection.node != me:
+    if ha_settings.node != me:
         return Duty.REFUSE
-    if patience is None:
+    if grace_period is None:
         return Duty.NONE if planned.revision else Duty.START
-    return Duty.NONE if 0 < patience <= protection.patience else Duty.GUARD
+    return Duty.NONE if 0 < grace_period <= ha_settings.grace_period else Duty.FENCE
 
 
 def may_restart(starts: Collection[float], now: float) -> bool:
@@ -43,7 +43,7 @@ def may_restart(starts: Collection[float], now: float) -> bool:
     return sum(now - then < RESTART_WINDOW for then in starts) < MAX_RESTARTS
 
 
-def interim_patience(present: int, wanted: int) -> int:
+def interim_grace_period(present: int, wanted: int) -> int:
     """Return the guard's patience while a new one is being committed. It never exceeds the old or the new one.
 
     present: 0 if the guest is not protected yet.

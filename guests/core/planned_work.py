@@ -15,7 +15,7 @@ import math
 from collections.abc import Collection
 from typing import NamedTuple
 
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 
 RESTART = 120
 """Seconds for which a planned restart relaxes the guard at most."""
@@ -34,7 +34,7 @@ class Step(NamedTuple):
     """
 
     before: float
-    protection: Protection | None
+    ha_settings: HaSettings | None
     after: float
 
 
@@ -43,20 +43,20 @@ class PlannedWork(NamedTuple):
 
     revision:    of the file that holds the cluster's maintenance window; 0 if there is none.
     window:      the length of the last window, in seconds.
-    window_end:  its end, counted from before this node first read it.
+    pause_end:  its end, counted from before this node first read it.
     unconfirmed: the nodes that have been absent ever since that window was closed.
     daemon:      the process id of the daemon that is to be restarted.
     restart_end: the end of that restart.
     """
 
     revision: int = 0
-    window: int = 0
-    window_end: float = 0.0
+    pause_length: int = 0
+    pause_end: float = 0.0
     unconfirmed: Collection[int] = ()
     daemon: int = 0
     restart_end: float = 0.0
 
-    def with_window(self, revision: int, seconds: int, asked: float, absent: Collection[int]) -> PlannedWork:
+    def with_pause(self, revision: int, seconds: int, asked: float, absent: Collection[int]) -> PlannedWork:
         """Apply the maintenance window that the tree shows.
 
         revision: 0 if there is no window.
@@ -68,7 +68,7 @@ class PlannedWork(NamedTuple):
             return self._replace(revision=0, unconfirmed=unconfirmed)
         if revision == self.revision:
             return self
-        return self._replace(revision=revision, window=seconds, window_end=asked + seconds)
+        return self._replace(revision=revision, pause_length=seconds, pause_end=asked + seconds)
 
     def with_restart(self, daemon: int, now: float) -> PlannedWork:
         """Plan the restart of the daemon with this process id."""
@@ -80,17 +80,17 @@ class PlannedWork(NamedTuple):
 
     def is_overdue(self, now: float) -> bool:
         """Return True if this node must close the maintenance window for all, because its time is over."""
-        return bool(self.revision) and now >= self.window_end
+        return bool(self.revision) and now >= self.pause_end
 
     def suspended_until(self, node: int) -> float:
         """Return the time before which the usual wait for the guests of an absent node does not begin."""
-        return self.window_end if self.revision or node in self.unconfirmed else -math.inf
+        return self.pause_end if self.revision or node in self.unconfirmed else -math.inf
 
     def next_timeout(self, now: float) -> float:
         """Return the next time at which some work ends, or infinity."""
         return min((end for end, _ in self._list_open(now)), default=math.inf)
 
-    def next_step(self, protection: Protection, relaxed_until: float | None, now: float) -> Step | None:
+    def next_step(self, ha_settings: HaSettings, relaxed_until: float | None, now: float) -> Step | None:
         """Return what this node must change for one of its protected guests, or None.
 
         relaxed_until: the time that the guard has for this guest; None if the guest is not running.
@@ -99,12 +99,12 @@ class PlannedWork(NamedTuple):
         wanted = max((end for end, _ in work), default=0.0)
         mark = math.ceil(DRIFT * max((seconds for _, seconds in work), default=0))
         present = relaxed_until or 0.0
-        before = min(present, max(wanted, now) if protection.relaxed else now)
-        if protection.relaxed != mark or before < wanted:
-            return Step(before, protection._replace(relaxed=mark), max(before, wanted))
+        before = min(present, max(wanted, now) if ha_settings.relaxed else now)
+        if ha_settings.relaxed != mark or before < wanted:
+            return Step(before, ha_settings._replace(relaxed=mark), max(before, wanted))
         return Step(before, None, before) if before < present else None
 
     def _list_open(self, now: float) -> list[tuple[float, int]]:
         """Return the end and the whole length of all work that has not ended."""
-        work = [(self.restart_end, RESTART), (self.window_end if self.revision else 0.0, self.window)]
+        work = [(self.restart_end, RESTART), (self.pause_end if self.revision else 0.0, self.pause_length)]
         return [(end, seconds) for end, seconds in work if now < end]

@@ -18,7 +18,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.core.planned_work import PlannedWork
 
 MARGIN = 25.0
@@ -27,9 +27,9 @@ MAX_WATCHDOG = 10
 """The longest timeout of the hardware watchdog, in seconds, for which MARGIN suffices."""
 
 
-def longest_run(protection: Protection) -> float:
+def longest_run(ha_settings: HaSettings) -> float:
     """Return the seconds after which a guest has certainly ended on a node that has lost the majority."""
-    return protection.relaxed + protection.patience + MARGIN
+    return ha_settings.relaxed + ha_settings.grace_period + MARGIN
 
 
 class Isolation:
@@ -48,13 +48,13 @@ class Isolation:
         if majority:
             self._confirmed = asked
 
-    def must_kill(self, patience: float, relaxed_until: float = 0.0) -> bool:
+    def must_kill(self, grace_period: float, relaxed_until: float = 0.0) -> bool:
         """Return True if a guest must be killed, based on the last quorum query.
 
         patience:      how many seconds this node may be without a majority before the guest is killed.
         relaxed_until: the time until which the guest needs no majority, because of planned work.
         """
-        return self._now - max(self._since, relaxed_until) >= patience
+        return self._now - max(self._since, relaxed_until) >= grace_period
 
 
 class Absences:
@@ -79,27 +79,29 @@ class Absences:
     def reset(self) -> None:
         self._since = math.inf
 
-    def on_protection(self, vmid: int, protection: Protection, now: float) -> None:
+    def on_ha_settings(self, vmid: int, ha_settings: HaSettings, now: float) -> None:
         """Record a guest's protection after reading it. Its owner has started to count a mark before `now`."""
-        if not protection.relaxed:
+        if not ha_settings.relaxed:
             self._marks.pop(vmid, None)
-        elif vmid not in self._marks or self._marks[vmid][0] != protection.revision:
-            self._marks[vmid] = protection.revision, now
+        elif vmid not in self._marks or self._marks[vmid][0] != ha_settings.revision:
+            self._marks[vmid] = ha_settings.revision, now
 
-    def remaining(self, vmid: int, protection: Protection, planned: PlannedWork, now: float, ring: str | None) -> float:
+    def remaining(
+        self, vmid: int, ha_settings: HaSettings, planned: PlannedWork, now: float, ring: str | None
+    ) -> float:
         """Return the seconds left until a guest may be restarted on another node, or a negative number once it may.
 
         The result is infinity unless the node that has promised to kill the guest is absent.
 
-        protection: the last one that `on_protection` has recorded for this guest.
+        protection: the last one that `on_ha_settings` has recorded for this guest.
         now:        a time before the caller has read the protection. For a takeover, that read must be linearizable.
         ring:       the current ring id, or None without a majority. The caller must query it after that read.
         """
-        node = protection.node
+        node = ha_settings.node
         if not node or node in self._members or ring is None or ring != self._ring:
             return math.inf
         start = max(self._since, self._left.get(node, -math.inf))
         start = max(start, planned.suspended_until(node))
-        if protection.relaxed:
-            start = max(start, self._marks[vmid][1] + protection.relaxed)
-        return start + protection.patience + MARGIN - now
+        if ha_settings.relaxed:
+            start = max(start, self._marks[vmid][1] + ha_settings.relaxed)
+        return start + ha_settings.grace_period + MARGIN - now

@@ -39,7 +39,7 @@ def boot_time() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-class Guard:
+class Fencer:
     """Kills each protected guest of this node whose patience has run out."""
 
     def __init__(self, cluster: Client, paths: HostPaths, log: BoundLogger) -> None:
@@ -57,14 +57,14 @@ class Guard:
         Return False if a QEMU process has been killed but has not exited yet.
         """
         self.ask()
-        for name, process, patience, relaxed_until in self._paths.protected():
+        for name, process, grace_period, relaxed_until in self._paths.list_ha_guests():
             if process in self._killed:
                 continue
-            if self._isolation.must_kill(patience, relaxed_until):
+            if self._isolation.must_kill(grace_period, relaxed_until):
                 process.send(signal.SIGKILL)
                 self._killed.add(process)
                 self._log.warning(
-                    f"VM {name}: fenced (killed): no majority for {patience} s; another node may start it"
+                    f"VM {name}: fenced (killed): no majority for {grace_period} s; another node may start it"
                 )
         self._killed = {process for process in self._killed if process.exists()}
         return not self._killed
@@ -87,7 +87,7 @@ class Guard:
         return False
 
 
-def run_guard(socket: str, paths: HostPaths, log: BoundLogger, replaces: int = 0) -> NoReturn:
+def run_fencer(socket: str, paths: HostPaths, log: BoundLogger, replaces: int = 0) -> NoReturn:
     """Run the guard until the process is killed.
 
     replaces: the process id of a running guard. If this node gets no majority, that one stays, and this one exits.
@@ -95,20 +95,20 @@ def run_guard(socket: str, paths: HostPaths, log: BoundLogger, replaces: int = 0
     old = Process(replaces, read_stat(replaces).start) if replaces else None
     if old is not None and not paths.in_lab:
         _leave_reload(old)
-    guard, notifier = Guard(Client(socket, timeout=_TIMEOUT, name="clusterd-guests"), paths, log), Notifier()
+    fencer, notifier = Fencer(Client(socket, timeout=_TIMEOUT, name="clusterd-guests"), paths, log), Notifier()
     if not paths.in_lab:
         realtime.schedule_realtime(log)
         realtime.lock_memory(log)
     if old is not None:
         deadline = Deadline(_REPLACE_TIMEOUT)
-        while not guard.ask():  # only the old guard knows for how long the majority has been missing
+        while not fencer.ask():  # only the old guard knows for how long the majority has been missing
             if not deadline.sleep(_INTERVAL):
                 sys.exit("the fencer was not replaced: this node is not part of a majority")
         notifier.become_main()
         old.send(signal.SIGKILL)
     notifier.ready("ready to fence HA guests")
     while True:
-        if guard.enforce():
+        if fencer.enforce():
             notifier.alive()  # otherwise, systemd soon starts the fence unit
         time.sleep(_INTERVAL)
 

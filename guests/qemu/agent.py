@@ -58,8 +58,8 @@ def request_shutdown(folder: Path) -> None:
 def read_addresses(folder: Path) -> list[str]:
     """Return a few of the guest's IP addresses, IPv4 first. The list is empty if the agent does not answer."""
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
-        cards = ask_agent(folder, "guest-network-get-interfaces", 1.0)
-        texts = (one["ip-address"].partition("%")[0] for card in cards for one in card.get("ip-addresses", ()))
+        nics = ask_agent(folder, "guest-network-get-interfaces", 1.0)
+        texts = (one["ip-address"].partition("%")[0] for nic in nics for one in nic.get("ip-addresses", ()))
         found = [one for one in map(ipaddress.ip_address, texts) if not (one.is_loopback or one.is_link_local)]
         return list(map(str, sorted(found, key=lambda one: one.version)[:_MAX_ADDRESSES]))
     return []

@@ -19,7 +19,7 @@ from clusterd.host.allow_list import read_list, write_list
 from guests.config.storage import Storage
 
 _COMMENT = "The places in which guests may have volumes on this host. See: clusterctl storage --help"
-_PLACE = re.compile(r"/[ -~]*|lvm:\w[\w.+-]*|zfs:\w[\w.+-]*(/\w[\w.+-]*)*", re.ASCII)
+_LOCATION = re.compile(r"/[ -~]*|lvm:\w[\w.+-]*|zfs:\w[\w.+-]*(/\w[\w.+-]*)*", re.ASCII)
 _STANDARD = re.compile(
     r"/($|(bin|boot|dev|efi|etc|home|lib(32|64|x32)?|lost\+found|nix|opt|proc|root|run|sbin|snap|sys|tmp|usr|var)(/|$))"
 )
@@ -28,24 +28,24 @@ _FOR_DATA = re.compile(r"/(home/[^/]+/|opt/[^/]+($|/)|var/lib/(vz|libvirt/images
 """The places within them where volumes are usual."""
 
 
-def resolve_place(text: str) -> str:
+def resolve_location(text: str) -> str:
     """Normalize a storage location to the form used in the allow list.
 
     This call blocks. Raises ConfigRefused if the location is invalid.
     """
-    place = os.path.realpath(text) if text.startswith("/") and _PLACE.fullmatch(text) else text
-    if not _PLACE.fullmatch(place):
+    place = os.path.realpath(text) if text.startswith("/") and _LOCATION.fullmatch(text) else text
+    if not _LOCATION.fullmatch(place):
         raise ConfigRefused(f"{text[:80]!r} is neither an absolute path, nor lvm:GROUP, nor zfs:DATASET")
     return place
 
 
-def place_of(storage: Storage) -> str:
+def location_of(storage: Storage) -> str:
     """Return a storage's location in the form used in the allow list.
 
     This call blocks. Raises ConfigRefused if the location is invalid.
     """
     prefix = {"dir": "", "zfspool": "zfs:"}.get(storage.kind, "lvm:")
-    return resolve_place(prefix + storage.location)
+    return resolve_location(prefix + storage.location)
 
 
 def is_dangerous(place: str) -> bool:
@@ -72,7 +72,9 @@ def read_allowed(path: Path) -> list[str]:
     Raises ConfigRefused if other users can modify the file or its directory. Raises OSError if it cannot be read.
     """
     lines = read_list(path, "storage", (0, os.geteuid()))
-    return [resolve_place(LOCAL_DIRECTORY)] if lines is None else [line for line in lines if _PLACE.fullmatch(line)]
+    return (
+        [resolve_location(LOCAL_DIRECTORY)] if lines is None else [line for line in lines if _LOCATION.fullmatch(line)]
+    )
 
 
 def write_allowed(path: Path, places: Iterable[str]) -> None:

@@ -10,7 +10,7 @@ import json
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from guests.config.devices import CARD_MODELS, EFI_DISK, TPM_DISK, Card, Disk
+from guests.config.devices import EFI_DISK, NIC_MODELS, TPM_DISK, Disk, Nic
 from guests.config.machine import Machine
 from guests.qemu.tap import Tap
 from guests.qemu.volumes import Image
@@ -59,10 +59,10 @@ def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> 
     cds = [FIRMWARE, *(disk.key for disk in machine.disks if disk.cdrom)]
     pairs = [*_common(machine.name, given, cds), *_board(machine), *_ports(machine, given), *_controllers(machine)]
     pairs += [("-device", _disk(machine, disk)) for disk in machine.disks if disk.key not in (EFI_DISK, TPM_DISK)]
-    for card in machine.cards:
-        tap = given.taps[card.key]
+    for nic in machine.nics:
+        tap = given.taps[nic.key]
         vhost = "" if tap.vhost is None else f",vhost=on,vhostfd={tap.vhost}"
-        pairs += [("-netdev", f"tap,id={card.key},fd={tap.descriptor}{vhost}"), ("-device", _card(machine, card, tap))]
+        pairs += [("-netdev", f"tap,id={nic.key},fd={tap.descriptor}{vhost}"), ("-device", _nic(machine, nic, tap))]
     pairs += _extras(machine, given)
     return _flatten([*pairs, *([("-incoming", "defer")] if incoming else [])])
 
@@ -226,11 +226,11 @@ def _disk(machine: Machine, disk: Disk) -> str:
     return ",".join([*words, f"id=disk-{disk.key}", *boot])
 
 
-def _card(machine: Machine, card: Card, tap: Tap) -> str:
-    words = [CARD_MODELS[card.model], f"netdev={card.key}", f"mac={card.mac}", _slot("net", card.index)]
-    mtu = tap.mtu if card.mtu == 1 else card.mtu
-    words += [f"host_mtu={mtu}"] if mtu and card.model == "virtio" else []
-    return ",".join([*words, *(_boot_index(machine, card.key) or ["romfile="])])
+def _nic(machine: Machine, nic: Nic, tap: Tap) -> str:
+    words = [NIC_MODELS[nic.model], f"netdev={nic.key}", f"mac={nic.mac}", _slot("net", nic.index)]
+    mtu = tap.mtu if nic.mtu == 1 else nic.mtu
+    words += [f"host_mtu={mtu}"] if mtu and nic.model == "virtio" else []
+    return ",".join([*words, *(_boot_index(machine, nic.key) or ["romfile="])])
 
 
 def _boot_index(machine: Machine, key: str) -> list[str]:

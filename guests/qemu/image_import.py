@@ -108,9 +108,9 @@ def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> 
             if volume.format == "raw" or is_private(target):
                 convert(ImageFile(target, volume.format))
                 return
-            run_program("qemu-img", "create", "-q", "-f", volume.format, draft := _create_draft(opened), size)
-            convert(ImageFile(draft, volume.format))
-            with draft.open("rb") as reader, target.open("wb") as writer:
+            run_program("qemu-img", "create", "-q", "-f", volume.format, transaction := _create_draft(opened), size)
+            convert(ImageFile(transaction, volume.format))
+            with transaction.open("rb") as reader, target.open("wb") as writer:
                 shutil.copyfileobj(reader, writer)
                 writer.flush()
                 os.fsync(writer.fileno())

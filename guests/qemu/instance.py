@@ -70,11 +70,11 @@ class Instance:
         self._watching.add_done_callback(lambda task: task.cancelled() or task.result())  # the loop logs a failure
 
     @property
-    def patience(self) -> int:
+    def grace_period(self) -> int:
         """The seconds without a majority after which this guest is killed; 0 if it is not protected."""
         return int(read_record(self.folder / "patience") or 0)
 
-    def set_patience(self, seconds: int) -> None:
+    def set_grace_period(self, seconds: int) -> None:
         if seconds:
             write_record(self.folder / "patience", seconds)
         else:

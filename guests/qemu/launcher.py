@@ -96,7 +96,7 @@ class Launcher:
         return found
 
     async def launch_guest(
-        self, machine: Machine, text: str, volumes: Mapping[str, Volume], *, incoming: bool, patience: int
+        self, machine: Machine, text: str, volumes: Mapping[str, Volume], *, incoming: bool, grace_period: int
     ) -> Instance:
         """Start a guest's QEMU, paused. Raises ClientError and OSError.
 
@@ -106,7 +106,7 @@ class Launcher:
         patience: seconds without a majority after which the guest is killed; 0 if the guest is not protected.
         """
         record = {"text": text, "down": machine.startup.down, "level": machine.level, "incoming": incoming}
-        prepare = partial(self._prepare_guest, machine, volumes, incoming, patience)
+        prepare = partial(self._prepare_guest, machine, volumes, incoming, grace_period)
         return await self._launch(self._paths.log(machine.vmid), str(machine.vmid), machine, record, prepare)
 
     async def launch_disks(self, vmid: int, images: Mapping[str, Callable[[], Image]]) -> Instance:
@@ -140,13 +140,13 @@ class Launcher:
         machine: Machine,
         volumes: Mapping[str, Volume],
         incoming: bool,
-        patience: int,
+        grace_period: int,
         folder: Path,
         opened: ExitStack,
     ) -> tuple[list[str], Descriptors]:
         check_hardware(machine)
-        if patience:
-            write_record(folder / "patience", patience)
+        if grace_period:
+            write_record(folder / "patience", grace_period)
         images = {
             disk.key: _keep_image(
                 opened, self._volumes.open(volumes[disk.key], direct=disk.direct, read_only=disk.read_only)
@@ -161,9 +161,9 @@ class Launcher:
             images[EFI_DISK] = images.get(EFI_DISK) or _keep_image(opened, media.open_variables(machine.firmware))
         tpm = [opened.enter_context(end).fileno() for end in socket.socketpair()] if TPM_DISK in images else []
         taps = {}
-        for card in machine.cards:
-            name = "tap%d" if self._paths.in_lab else f"tap{machine.vmid}i{card.index}"  # a lab's nodes share a host
-            tap = taps[card.key] = open_tap(name, card, vhost=machine.kvm and card.model == "virtio")
+        for nic in machine.nics:
+            name = "tap%d" if self._paths.in_lab else f"tap{machine.vmid}i{nic.index}"  # a lab's nodes share a host
+            tap = taps[nic.key] = open_tap(name, nic, vhost=machine.kvm and nic.model == "virtio")
             for descriptor in filter(None, (tap.descriptor, tap.vhost)):
                 _keep(opened, descriptor)
         console = self._paths.console(machine.vmid)

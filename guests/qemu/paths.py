@@ -117,14 +117,14 @@ class HostPaths(NamedTuple):
         found = read_record(self.run / name / "process")
         return Process(*found) if found and Process(*found).exists() else None
 
-    def protected(self) -> Iterator[tuple[str, Process, int, float]]:
+    def list_ha_guests(self) -> Iterator[tuple[str, Process, int, float]]:
         """Yield (name, process, patience, end of planned work) for each running protected guest.
 
         The patience is the number of seconds without a majority after which the guest is killed.
         """
         for path in self.run.glob("*/patience"):
-            if (patience := read_record(path)) and (process := self.process(path.parent.name)):
-                yield path.parent.name, process, patience, read_record(path.with_name("relaxed")) or 0.0
+            if (grace_period := read_record(path)) and (process := self.process(path.parent.name)):
+                yield path.parent.name, process, grace_period, read_record(path.with_name("relaxed")) or 0.0
 
 
 def write_record(path: Path, value: object, *, durable: bool = False) -> None:

@@ -10,7 +10,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from clusterd.client import ConfigRefused, Failed
-from guests.config.devices import Card
+from guests.config.devices import Nic
 from guests.qemu.programs import run_program
 from guests.qemu.volumes import Unavailable
 
@@ -50,26 +50,26 @@ def read_ports() -> dict[str, Port]:
     return {one["ifname"]: Port(one.get("master", ""), one["stats64"]["rx"]["bytes"]) for one in links if one}
 
 
-def check_bridge(card: Card) -> int:
+def check_bridge(nic: Nic) -> int:
     """Check that a network card's bridge is usable, and return the bridge's MTU.
 
     Raises Unavailable if the bridge does not exist. Raises ConfigRefused if it is not a Linux bridge, or if the card
     has a VLAN tag and the bridge is not VLAN-aware.
     """
     try:
-        (link,) = json.loads(run_program("ip", "-details", "-json", "link", "show", "dev", card.bridge))
+        (link,) = json.loads(run_program("ip", "-details", "-json", "link", "show", "dev", nic.bridge))
     except Failed:
-        raise Unavailable(f"{card.key}: the bridge {card.bridge} does not exist") from None
+        raise Unavailable(f"{nic.key}: the bridge {nic.bridge} does not exist") from None
     details = link.get("linkinfo", {})
     if details.get("info_kind") != "bridge":
-        raise ConfigRefused(f"{card.key}: {card.bridge} is not a Linux bridge")
-    if card.tag and not details["info_data"].get("vlan_filtering"):
+        raise ConfigRefused(f"{nic.key}: {nic.bridge} is not a Linux bridge")
+    if nic.tag and not details["info_data"].get("vlan_filtering"):
         hint = "set `bridge-vlan-aware yes` for it, or use a bridge of that VLAN"
-        raise ConfigRefused(f"{card.key}: tag={card.tag} needs a VLAN-aware bridge, and {card.bridge} is not one", hint)
+        raise ConfigRefused(f"{nic.key}: tag={nic.tag} needs a VLAN-aware bridge, and {nic.bridge} is not one", hint)
     return int(link["mtu"])
 
 
-def open_tap(name: str, card: Card, *, vhost: bool) -> Tap:
+def open_tap(name: str, nic: Nic, *, vhost: bool) -> Tap:
     """Create a tap device on a network card's bridge.
 
     Closing its descriptor removes the device. This call blocks briefly. Raises Failed or OSError if the device cannot
@@ -84,7 +84,7 @@ def open_tap(name: str, card: Card, *, vhost: bool) -> Tap:
         name = _REQUEST.unpack(answer)[0].rstrip(b"\0").decode()
         # A bridge adopts the lowest address of its ports, which would interrupt the host's own connections.
         run_program("ip", "link", "set", "dev", name, "address", (b"\xfe" + os.urandom(5)).hex(":"))
-        mtu = attach_tap(name, card)
+        mtu = attach_tap(name, nic)
     except BaseException:
         os.close(descriptor)
         raise
@@ -94,12 +94,12 @@ def open_tap(name: str, card: Card, *, vhost: bool) -> Tap:
     return Tap(name, descriptor, mtu, accelerator)
 
 
-def attach_tap(name: str, card: Card) -> int:
+def attach_tap(name: str, nic: Nic) -> int:
     """Make a tap device a port of its card's bridge, and return the bridge's MTU. Raises as `open_tap` does."""
-    mtu = check_bridge(card)
-    run_program("ip", "link", "set", "dev", name, "down", "mtu", mtu, "master", card.bridge)
-    if card.tag:
+    mtu = check_bridge(nic)
+    run_program("ip", "link", "set", "dev", name, "down", "mtu", mtu, "master", nic.bridge)
+    if nic.tag:
         run_program("bridge", "vlan", "del", "dev", name, "vid", "1-4094")
-        run_program("bridge", "vlan", "add", "dev", name, "vid", card.tag, "pvid", "untagged")
+        run_program("bridge", "vlan", "add", "dev", name, "vid", nic.tag, "pvid", "untagged")
     run_program("ip", "link", "set", "dev", name, "up")
     return mtu

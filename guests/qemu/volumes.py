@@ -88,7 +88,7 @@ class Volumes:
         if self._paths.allowed is None:
             return os.path.realpath(self._directory(storage)) if storage.kind == "dir" else storage.location
         own = replace(storage, location=str(self._directory(storage))) if storage.kind == "dir" else storage
-        if (place := allow_list.place_of(own)) not in allow_list.read_allowed(self._paths.allowed):
+        if (place := allow_list.location_of(own)) not in allow_list.read_allowed(self._paths.allowed):
             host = os.uname().nodename
             text = f"storage {storage.name}: root has not allowed {place} on {host}"
             raise ConfigRefused(text, f"on {host}: {allow_list.advise(place)}")
@@ -351,13 +351,13 @@ def _create_image(path: Path, image_format: str, size: int, options: list[str]) 
     swap in a malicious header before then. A qcow2 image is therefore built in memory, and then copied to `path`.
     """
     with (
-        open(kernel.create_memory_file("image"), "rb") as draft,  # noqa: PTH123
+        open(kernel.create_memory_file("image"), "rb") as transaction,  # noqa: PTH123
         open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb") as file,  # noqa: PTH123
     ):
         try:
-            target = file if image_format == "raw" else draft
+            target = file if image_format == "raw" else transaction
             run_program("qemu-img", "create", "-q", "-f", image_format, *options, "--", name_of(target.fileno()), size)
-            shutil.copyfileobj(draft, file)
+            shutil.copyfileobj(transaction, file)
             file.flush()
         except (Failed, OSError):
             path.unlink(missing_ok=True)

@@ -33,7 +33,7 @@ from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import HostPaths, read_record, write_record
 from guests.qemu.volumes import Volumes
 from guests.service.activity import SERVICE, Activity, Busy, Caller, Rank
-from guests.service.replication.replica_store import Copies
+from guests.service.replication.replica_store import ReplicaStore
 from guests.service.storage.blocking_io import StorageWork
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class Host:
         self.changed = asyncio.Event()
         self.volumes = Volumes(paths)
         self.launcher = Launcher(paths, self.volumes, self.changed.set)
-        self.copies = Copies(paths, self.volumes)
+        self.replicas = ReplicaStore(paths, self.volumes)
         self.storage_work = StorageWork()
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
@@ -81,7 +81,7 @@ class Host:
         self.shutting_down: set[int] = set()
         self.absences = Absences()
         self.planned = PlannedWork(*(read_record(paths.run / "planned") or ()))
-        self.renewing_guard, self.has_new_guard = asyncio.Lock(), False
+        self.renewing_fencer, self.has_new_fencer = asyncio.Lock(), False
         self.is_stopping = False
         self._tasks: set[asyncio.Task[None]] = set()
         self._findings: dict[str, list[Trouble]] = {}
@@ -236,7 +236,7 @@ class Host:
             failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
             self.set_findings("stalls", _find_stalls(busy, failed))
             troubles = sorted(chain(self.troubles.values(), *self._findings.values()))
-            report = Report(0, 0, busy, self.copies.times(), troubles, self.refused, self.unable, LEVEL)
+            report = Report(0, 0, busy, self.replicas.times(), troubles, self.refused, self.unable, LEVEL)
             last, when = self._published
             if report != last or time.monotonic() > when + reports.INTERVAL / 2:
                 data = report._replace(time=now, memory=available_memory()).encode()

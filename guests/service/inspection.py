@@ -93,11 +93,13 @@ class Inspector:
         owners = await tree.read_owners(cluster)
         me = await tree.require_node(cluster)
         storage_file = await tree.read_file(cluster, STORAGES)
-        protected = set(await tree.read_protections(cluster))
+        protected = set(await tree.read_ha_guests(cluster))
         candidates = await read_candidates(cluster)
-        holders = candidates.replica_nodes
+        replica_nodes = candidates.replica_nodes
         wanted = {
-            vmid: node for vmid, node in owners.items() if node == me["name"] or vmid in protected or vmid in holders
+            vmid: node
+            for vmid, node in owners.items()
+            if node == me["name"] or vmid in protected or vmid in replica_nodes
         }
         return _Facts(
             me,
@@ -138,9 +140,9 @@ class Inspector:
 
     async def _judge(self, facts: _Facts, guest: Guest) -> str:
         """Return why this node could not run another node's guest, or ""."""
-        basis, is_protected = (guest.text, facts.storage_revision), guest.vmid in facts.protected
+        basis, has_ha = (guest.text, facts.storage_revision), guest.vmid in facts.protected
         known = self._verdicts.get(guest.vmid)
-        if known is None or known[0] != (basis, is_protected) or time.monotonic() > known[1]:
+        if known is None or known[0] != (basis, has_ha) or time.monotonic() > known[1]:
             try:
                 host, machine = self._host, parse_machine(guest.vmid, guest.text)
                 for disk in machine.disks:
@@ -149,12 +151,12 @@ class Inspector:
                         check = host.volumes.check_writable if is_written else host.volumes.check_storage
                         await host.storage_work.ask(volume.storage, partial(check, volume.storage))
                 await asyncio.to_thread(check_machine, host, machine, facts.storages)
-                if is_protected:
+                if has_ha:
                     await check_fencing(self._host)
                 reason = ""
             except (ClientError, OSError) as error:
                 reason = as_client_error(error).message
-            known = self._verdicts[guest.vmid] = (basis, is_protected), time.monotonic() + RECHECK, reason
+            known = self._verdicts[guest.vmid] = (basis, has_ha), time.monotonic() + RECHECK, reason
         return known[2]
 
     async def _check_running(self, instances: dict[int, Instance]) -> AsyncIterator[Trouble]:
@@ -163,15 +165,15 @@ class Inspector:
         for vmid, instance in instances.items():
             with suppress(ClientError, OSError):  # QEMU has ended, or hangs
                 machine = parse_machine(vmid, instance.text)
-                ports = await asyncio.to_thread(read_ports) if ports is None and machine.cards else ports
-                taps = {card: instance.taps[card.key] for card in machine.cards}
-                own = {card: port for card, name in taps.items() if (port := (ports or {}).get(name))}
-                for card in (card for card, port in own.items() if port.bridge != card.bridge):
+                ports = await asyncio.to_thread(read_ports) if ports is None and machine.nics else ports
+                taps = {nic: instance.taps[nic.key] for nic in machine.nics}
+                own = {nic: port for nic, name in taps.items() if (port := (ports or {}).get(name))}
+                for nic in (nic for nic, port in own.items() if port.bridge != nic.bridge):
                     try:
-                        await asyncio.to_thread(attach_tap, taps[card], card)
-                        host.note(vmid, f"{card.key} had lost the bridge {card.bridge}, and is connected again")
+                        await asyncio.to_thread(attach_tap, taps[nic], nic)
+                        host.note(vmid, f"{nic.key} had lost the bridge {nic.bridge}, and is connected again")
                     except ClientError as error:
-                        text, fix = f"VM {vmid} has lost its network: {error.message}", f"ifup {card.bridge}"
+                        text, fix = f"VM {vmid} has lost its network: {error.message}", f"ifup {nic.bridge}"
                         yield Trouble("error", text, fix, code="guest_without_network", guest=vmid)
                 if instance.has_lost_tpm():
                     text = f"VM {vmid} has lost its TPM: it cannot migrate, and a reboot would power it off"
@@ -232,7 +234,7 @@ def _check_promises(facts: _Facts, guest: Guest, is_running: bool) -> Iterator[T
         return
     try:
         machine = parse_machine(vmid, guest.text)
-        reason = _find_no_standby(facts, guest, machine) if is_promised else ""
+        reason = _find_failover_obstacle(facts, guest, machine) if is_promised else ""
     except ConfigRefused as error:
         text, fix = f"VM {vmid} could not be started again: {error.message}", f"clusterctl fs edit {guest.path}"
         yield Trouble("error" if is_promised else "warning", text, fix, code="guest_file_invalid", guest=vmid)
@@ -242,7 +244,7 @@ def _check_promises(facts: _Facts, guest: Guest, is_running: bool) -> Iterator[T
         yield Trouble("warning", text, f"clusterctl guest status {vmid}", code="guest_no_standby", guest=vmid)
 
 
-def _find_no_standby(facts: _Facts, guest: Guest, machine: Machine) -> str:
+def _find_failover_obstacle(facts: _Facts, guest: Guest, machine: Machine) -> str:
     """Return why no other node could take a guest over, or "". Nodes that are away have problems of their own."""
     vmid, storages = guest.vmid, facts.storages
     if vmid in facts.protected and (cached := find_cached_disks(machine, storages.volumes(machine.disks))):

@@ -43,15 +43,15 @@ OPERATIONS: dict[str, Operation] = {
     "migrate": outgoing.migrate,
     "check-arrival": incoming.check_arrival,
     "arrive": incoming.arrive,
-    "take": failover.take,
-    "protect": add_remove.protect,
-    "unprotect": add_remove.unprotect,
-    "check-standby": add_remove.check_standby,
-    "update-guard": planned_work.update_guard,
+    "take": failover.recover,
+    "protect": add_remove.add_to_ha,
+    "unprotect": add_remove.remove_from_ha,
+    "check-standby": add_remove.check_failover_node,
+    "update-guard": planned_work.update_fencer,
     "replicate": updates.replicate,
-    "receive-copy": updates.receive_copy,
-    "stop-copying": updates.stop_copying,
-    "remove-copy": updates.remove_copy,
+    "receive-copy": updates.receive_replica,
+    "stop-copying": updates.stop_replicating,
+    "remove-copy": updates.remove_replica,
 }
 """Each function takes the host, the caller and the request's arguments, which are validated against its annotations."""
 _CHANGE_OWNERS = (

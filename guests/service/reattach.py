@@ -31,10 +31,10 @@ async def adopt(host: Host) -> None:
             with suppress(Failed):
                 await instance.quit()  # a helper whose transfer ended with the old service
     if guests := sorted({*host.instances, *host.paths.recorded(incoming.KIND)}):
-        await asyncio.wait([host.spawn(recover(host, vmid)) for vmid in guests], timeout=_RECOVERY_TIMEOUT)
+        await asyncio.wait([host.spawn(finish_interrupted(host, vmid)) for vmid in guests], timeout=_RECOVERY_TIMEOUT)
 
 
-async def recover(host: Host, vmid: int) -> None:
+async def finish_interrupted(host: Host, vmid: int) -> None:
     """Complete or roll back a guest's interrupted operation."""
     async with host.occupy(vmid, "an interrupted operation is being finished") as activity:
         instance = host.running(vmid)
@@ -45,15 +45,15 @@ async def recover(host: Host, vmid: int) -> None:
             await incoming.finish_arrival(host, activity)
         elif instance is not None:
             with suppress(QemuGone):
-                await _recover_instance(host, activity, instance)
+                await _resolve_instance(host, activity, instance)
 
 
-async def settle_draft(host: Host, vmid: int) -> None:
+async def settle_transaction(host: Host, vmid: int) -> None:
     async with host.occupy(vmid, "an interrupted change is being undone"):
         await volume_transaction.settle(host, vmid)
 
 
-async def _recover_instance(host: Host, activity: Activity, instance: Instance) -> None:
+async def _resolve_instance(host: Host, activity: Activity, instance: Instance) -> None:
     if await instance.read_status() in ("prelaunch", "inmigrate"):  # the guest has never run in it
         await instance.quit()
         return

@@ -24,7 +24,7 @@ from guests.cluster.overview import find_other_manager, read_reports
 from guests.cluster.reports import Report, Trouble
 from guests.config import jobs
 from guests.config.affinity import Rules
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.config.jobs import Job
 from guests.core import duties
 from guests.core.duties import Duty
@@ -36,13 +36,13 @@ from guests.service import reattach
 from guests.service.activity import Aborted, Rank
 from guests.service.backup import backups
 from guests.service.ha import failover, planned_work
-from guests.service.ha.fencer_control import renew_guard, start_guard
+from guests.service.ha.fencer_control import renew_fencer, start_fencer
 from guests.service.host import Host, as_client_error
 from guests.service.inspection import Inspector
 from guests.service.lifecycle import boot_list, cluster_shutdown
 from guests.service.lifecycle.power import start_guest, stay_stopped
 from guests.service.migration import incoming
-from guests.service.replication.updates import copy_disks
+from guests.service.replication.updates import update_replica
 from guests.service.resource_usage import Usage
 from guests.service.storage import allow_list_check, volume_transaction
 
@@ -53,7 +53,7 @@ _RETRY = 10.0  # seconds after a failure
 _SETTLE = 0.05  # seconds between two rounds
 _LATE = 3.0  # age in seconds of a verdict at which later ones may have been missed
 _UNSETTLED = ("prelaunch", "inmigrate", "finish-migrate", "postmigrate")  # run states that need an operation
-_MAX_COPIES = 2  # scheduled copies at the same time
+_MAX_REPLICATIONS = 2  # scheduled copies at the same time
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +65,7 @@ class _View:
 
     status: Status
     owners: dict[int, str]
-    protections: dict[int, Protection]
+    ha_guests: dict[int, HaSettings]
     jobs: list[Job]
     reports: dict[str, Report]
     held: set[int]
@@ -143,16 +143,16 @@ class Supervisor:
             return
         await host.publish()
         listed = jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text)
-        owners, protections = await tree.read_owners(cluster), await tree.read_protections(cluster)
+        owners, ha_guests = await tree.read_owners(cluster), await tree.read_ha_guests(cluster)
         await planned_work.read_plans(host)
         held = await tree.read_held(cluster)
-        protections = {vmid: protection for vmid, protection in protections.items() if vmid not in held}
-        view = _View(await cluster.status(), owners, protections, listed, await read_reports(cluster), held)
+        ha_guests = {vmid: ha_settings for vmid, ha_settings in ha_guests.items() if vmid not in held}
+        view = _View(await cluster.status(), owners, ha_guests, listed, await read_reports(cluster), held)
         self._clear_troubles(view)
         self._report_held(view)
         for vmid, instance in host.instances.items():
             if instance.status in _UNSETTLED:
-                self._begin(vmid, "cleanup", partial(reattach.recover, host, vmid), pause=1.0)
+                self._begin(vmid, "cleanup", partial(reattach.finish_interrupted, host, vmid), pause=1.0)
             elif instance.status != "running" and not instance.process.is_paused():
                 self._begin(vmid, "status", instance.read_status, pause=1.0)
         if view.status["cluster"].get("joining"):  # the tree may lack its guests, and may be exchanged again
@@ -160,14 +160,14 @@ class Supervisor:
         elif view.status["quorum"]["quorate"]:
             self._prepare_store(view)
             for vmid in host.paths.recorded(incoming.KIND):
-                self._begin(vmid, "cleanup", partial(reattach.recover, host, vmid))
+                self._begin(vmid, "cleanup", partial(reattach.finish_interrupted, host, vmid))
             for vmid in host.paths.recorded(volume_transaction.KIND):
-                self._begin(vmid, "cleanup", partial(reattach.settle_draft, host, vmid))
+                self._begin(vmid, "cleanup", partial(reattach.settle_transaction, host, vmid))
             self._check_owners(view)
             self._keep_running(view)
             self._follow_plans(view)
             self._restart_orphans(view, await tree.read_closed(cluster), await tree.read_rules(cluster))
-            self._copy_disks(view)
+            self._start_replications(view)
         await self._usage.publish({vmid: node for vmid, node in owners.items() if node == view.me})
 
     async def _is_managed_by_proxmox(self) -> bool:
@@ -184,7 +184,7 @@ class Supervisor:
         subject: str,
         work: Callable[[], Coroutine[Any, Any, object]],
         pause: float = 0.2,
-        is_copy: bool = False,
+        is_replication: bool = False,
         even_if_busy: bool = False,
     ) -> None:
         """Run `work` for a guest in a task, unless the guest is busy or the same work has just run.
@@ -192,7 +192,7 @@ class Supervisor:
         A failure is reported as a problem of that guest.
 
         pause:   the seconds to wait after a success before the same work may run again.
-        is_copy: True if the work is a disk copy. Disk copies have the rank BACKGROUND, so they must wait for other
+        is_replication: True for a replication. Those have the rank BACKGROUND, so they must wait for other
                  background work instead of aborting it.
         """
         key, wait = (vmid, subject), self._not_before.get((vmid, subject), 0.0) - time.monotonic()
@@ -200,9 +200,9 @@ class Supervisor:
         if wait > 0:
             self._wake_in(wait)
         elif key not in self._busy and (
-            other is None or even_if_busy or (other.rank is Rank.BACKGROUND and not is_copy)
+            other is None or even_if_busy or (other.rank is Rank.BACKGROUND and not is_replication)
         ):
-            self._busy[key] = is_copy
+            self._busy[key] = is_replication
             self._host.spawn(self._attempt(vmid, subject, work, pause))
 
     async def _attempt(
@@ -273,16 +273,16 @@ class Supervisor:
             for vmid in self._host.paths.recorded(kind)
         }
         wanted |= {(vmid, "held") for vmid in own & view.held}
-        wanted |= {(vmid, "restart") for vmid in view.protections if view.owners.get(vmid) in offline}
+        wanted |= {(vmid, "restart") for vmid in view.ha_guests if view.owners.get(vmid) in offline}
         wanted |= {
             (vmid, subject)
             for vmid in self._host.instances
             for subject in ("owner", "guard", "mark", "file", "cleanup")
         }
         kept = {job.vmid for job in view.jobs if job.target == view.me} | self._host.activities.keys()
-        for vmid in self._host.copies.times().keys() - kept:
+        for vmid in self._host.replicas.times().keys() - kept:
             wanted.add((vmid, "stray copy"))
-            if time.time() - self._host.copies.times().get(vmid, 0) > 60:  # a new job follows its first copy
+            if time.time() - self._host.replicas.times().get(vmid, 0) > 60:  # a new job follows its first copy
                 text = f"{view.me} has a replica of VM {vmid} that no replication job updates"
                 fix = f"clusterctl guest replicate {vmid} {view.me} --remove"
                 self._host.set_trouble(vmid, "stray copy", Trouble("warning", text, fix, code="guest_stray_copy"))
@@ -314,11 +314,11 @@ class Supervisor:
         Also make sure that the protected guests that are running can be fenced.
         """
         host, booting = self._host, boot_list.read_boot_list(self._host.paths)
-        for vmid, protection in view.protections.items():
+        for vmid, ha_settings in view.ha_guests.items():
             if view.owners.get(vmid) != view.me or booting is None or vmid in booting:
                 continue
-            patience = instance.patience if (instance := host.running(vmid)) else None
-            duty = duties.find_duty(protection, view.status["node"]["id"], patience, host.planned)
+            grace_period = instance.grace_period if (instance := host.running(vmid)) else None
+            duty = duties.find_duty(ha_settings, view.status["node"]["id"], grace_period, host.planned)
             if duty is Duty.REFUSE:
                 text = f"the file of VM {vmid} was moved by hand, so the VM is not restarted automatically"
                 host.set_trouble(
@@ -326,8 +326,8 @@ class Supervisor:
                 )
             elif duty is Duty.START:
                 self._begin(vmid, "run", partial(self._start_again, vmid), pause=1.0)
-            elif duty is Duty.GUARD:  # its protection was edited by hand
-                self._begin(vmid, "guard", partial(self._guard, vmid))
+            elif duty is Duty.FENCE:  # its protection was edited by hand
+                self._begin(vmid, "guard", partial(self._fence, vmid))
 
     def _follow_plans(self, view: _View) -> None:
         """Relax or arm the guard for each protected guest of this node, and close a maintenance window that is over."""
@@ -335,29 +335,29 @@ class Supervisor:
         self._wake_in(host.planned.next_timeout(now) - now)
         if not majority_ring(view.status):
             return
-        if not host.has_new_guard:
-            self._begin(0, "guard", self._renew_guard, pause=_RETRY)
+        if not host.has_new_fencer:
+            self._begin(0, "guard", self._renew_fencer, pause=_RETRY)
         if host.planned.is_overdue(now):
-            self._begin(0, "window", partial(planned_work.close_window, host), pause=1.0)
-        for vmid, protection in view.protections.items():
-            is_own = (view.owners.get(vmid), protection.node) == (view.me, view.status["node"]["id"])
-            if is_own and planned_work.next_step(host, vmid, protection):
+            self._begin(0, "window", partial(planned_work.end_pause, host), pause=1.0)
+        for vmid, ha_settings in view.ha_guests.items():
+            is_own = (view.owners.get(vmid), ha_settings.node) == (view.me, view.status["node"]["id"])
+            if is_own and planned_work.next_step(host, vmid, ha_settings):
                 self._begin(vmid, "mark", partial(planned_work.change_mark, host, vmid))
 
-    async def _renew_guard(self) -> None:
+    async def _renew_fencer(self) -> None:
         try:
-            await renew_guard(self._host)
+            await renew_fencer(self._host)
         except ClientError as error:
             self._host.log.warning(f"the fencer was not replaced; the old one keeps running: {error.message}")
 
     async def _start_again(self, vmid: int) -> None:
         host, now = self._host, time.monotonic()
         async with host.occupy(vmid, "it is starting") as activity:
-            guest, protection = (
+            guest, ha_settings = (
                 await tree.find_guest(host.cluster, vmid),
-                await tree.read_protection(host.cluster, vmid),
+                await tree.read_ha_settings(host.cluster, vmid),
             )
-            if not (guest and protection and protection.node == (await tree.require_node(host.cluster))["id"]):
+            if not (guest and ha_settings and ha_settings.node == (await tree.require_node(host.cluster))["id"]):
                 return
             if vmid in host.shutting_down:
                 await stay_stopped(host, activity)
@@ -369,12 +369,12 @@ class Supervisor:
             await start_guest(host, activity, "is an HA guest and was restarted")
             starts.append(now)
 
-    async def _guard(self, vmid: int) -> None:
+    async def _fence(self, vmid: int) -> None:
         async with self._host.occupy(vmid, "its fencing is being set up"):
-            instance, protection = self._host.running(vmid), await tree.read_protection(self._host.cluster, vmid)
-            if instance is not None and protection is not None:
-                await start_guard(self._host)
-                instance.set_patience(protection.patience)
+            instance, ha_settings = self._host.running(vmid), await tree.read_ha_settings(self._host.cluster, vmid)
+            if instance is not None and ha_settings is not None:
+                await start_fencer(self._host)
+                instance.set_grace_period(ha_settings.grace_period)
 
     def _restart_orphans(self, view: _View, closed: set[str], rules: Rules) -> None:
         """Restart the protected guests of absent nodes on this node.
@@ -388,28 +388,28 @@ class Supervisor:
         host, ring = self._host, majority_ring(view.status)
         me = next(node for node in view.status["nodes"] if node["local"])
         ids = {node["name"]: node["id"] for node in view.status["nodes"]}
-        for vmid, protection in view.protections.items():
+        for vmid, ha_settings in view.ha_guests.items():
             owner = view.owners.get(vmid, "")
-            if not protection.node or ids.get(owner) != protection.node or not rules[vmid].allows(me):
+            if not ha_settings.node or ids.get(owner) != ha_settings.node or not rules[vmid].allows(me):
                 continue
-            is_copied = any(job.vmid == vmid for job in view.jobs)
-            host.absences.on_protection(vmid, protection, boot_time())
-            wait = host.absences.remaining(vmid, protection, host.planned, boot_time(), ring)
-            wait += 0.0 if is_copied else _turn_delay(vmid, view, closed, rules)
+            is_replicated = any(job.vmid == vmid for job in view.jobs)
+            host.absences.on_ha_settings(vmid, ha_settings, boot_time())
+            wait = host.absences.remaining(vmid, ha_settings, host.planned, boot_time(), ring)
+            wait += 0.0 if is_replicated else _turn_delay(vmid, view, closed, rules)
             if wait > 0:
                 self._wake_in(min(wait, MARGIN))
-            elif not is_copied:
-                self._begin(vmid, "restart", partial(failover.restart_here, host, vmid), pause=1.0)
-            elif (copy := host.copies.get(vmid)) is not None:
-                made = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(copy.time))
-                age = f"{max(0, time.time() - copy.time) / 60:.0f} min old"
+            elif not is_replicated:
+                self._begin(vmid, "restart", partial(failover.fail_over, host, vmid), pause=1.0)
+            elif (replica := host.replicas.get(vmid)) is not None:
+                made = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(replica.time))
+                age = f"{max(0, time.time() - replica.time) / 60:.0f} min old"
                 text = f"VM {vmid} is down because its node, {owner}, is offline; "
                 text += f"{view.me} has a replica from {made}, {age}"
                 command = f"clusterctl guest recover {vmid} --from {owner} --to {view.me}"
                 fix = f"To use the replica and lose all later changes: {command}"
                 host.set_trouble(vmid, "restart", Trouble("error", text, fix, code="guest_down_with_copy"))
 
-    def _copy_disks(self, view: _View) -> None:
+    def _start_replications(self, view: _View) -> None:
         """Start the replication jobs that are due, beginning with the most overdue one."""
         due, online = [], {node["name"] for node in view.status["nodes"] if node["online"]}
         asleep = {node["name"] for node in view.status["nodes"] if is_asleep(node)}
@@ -423,20 +423,20 @@ class Supervisor:
             report = view.reports.get(job.target)
             self._host.set_trouble(job.vmid, f"job for {job.target}", _find_job_trouble(job, report))
             if job.every is not None and report is not None:
-                wait = report.copies.get(job.vmid, 0) + job.every - time.time()
+                wait = report.replicas.get(job.vmid, 0) + job.every - time.time()
                 due.append((wait, job.every, f"copy to {job.target}", job))
             elif report is None and job.target in online:
                 self._wake_in(1.0)  # its first report causes no event
         for wait, every, subject, job in sorted(due):
             if wait > 0:
                 self._wake_in(wait)
-            elif sum(self._busy.values()) < _MAX_COPIES:
-                self._begin(job.vmid, subject, partial(self._copy, job), pause=min(every / 2, 2.0), is_copy=True)
+            elif sum(self._busy.values()) < _MAX_REPLICATIONS:
+                self._begin(job.vmid, subject, partial(self._copy, job), pause=min(every / 2, 2.0), is_replication=True)
 
     async def _copy(self, job: Job) -> None:
         what = f"its disks are being replicated to {job.target}"
         async with self._host.occupy(job.vmid, what, rank=Rank.BACKGROUND, peer=job.target) as activity:
-            await copy_disks(self._host, activity, job.target)
+            await update_replica(self._host, activity, job.target)
 
 
 def _turn_delay(vmid: int, view: _View, closed: set[str], rules: Rules) -> float:
@@ -477,7 +477,7 @@ def _find_job_trouble(job: Job, report: Report | None) -> Trouble | None:
             f"{command} --every 15m",
             code="guest_copy_schedule",
         )
-    if time.time() > report.copies.get(job.vmid, math.inf) + 3 * job.every + 60:
+    if time.time() > report.replicas.get(job.vmid, math.inf) + 3 * job.every + 60:
         return Trouble(
             "warning", f"{text} in time: its replica is older than three intervals", command, code="guest_copy_late"
         )

@@ -67,9 +67,9 @@ def _node_field(name: str, label: str, overview: Overview, without: str = "", pr
     return Field(name, label, choices=tuple(choices), value=next(iter(usable), ""), required=True)
 
 
-def _holder(row: GuestRow) -> str:
+def _replica_node(row: GuestRow) -> str:
     """Return the node with the newest copy of a guest's disks, or ""."""
-    return max(row["replicas"], key=lambda copy: copy["time"] or 0)["node"] if row["replicas"] else ""
+    return max(row["replicas"], key=lambda replica: replica["time"] or 0)["node"] if row["replicas"] else ""
 
 
 def _simple(command: str, title: str, text: str, _: GuestRow, __: Overview, **options: bool) -> Dialog:
@@ -85,7 +85,7 @@ _ROUTE = (
 def _migrate(row: GuestRow, overview: Overview) -> Dialog:
     is_running = row["state"] != "stopped"
     text = "The VM keeps running, except for a short pause. " if is_running else ""
-    target = _node_field("NODE", "To", overview, row["node"], _holder(row))
+    target = _node_field("NODE", "To", overview, row["node"], _replica_node(row))
     online = (
         Field("--online", "Migrate it while it runs (live migration)", type="checkbox", value="yes", required=True),
     ) * is_running
@@ -93,20 +93,24 @@ def _migrate(row: GuestRow, overview: Overview) -> Dialog:
     return Dialog("guest migrate", "Migrate", text, (target, *online, *_ROUTE), "Migrate", "", unlimited=True)
 
 
-def _take(row: GuestRow, overview: Overview) -> Dialog:
-    copies = [
-        f"{copy['node']} has a replica from {plain_time(copy['time'])}." for copy in row["replicas"] if copy["time"]
+def _recover(row: GuestRow, overview: Overview) -> Dialog:
+    replicas = [
+        f"{replica['node']} has a replica from {plain_time(replica['time'])}."
+        for replica in row["replicas"]
+        if replica["time"]
     ]
-    use_copy = Field("--use-replica", "Use the replica, and lose all changes that are newer than it", type="checkbox")
+    use_replica = Field(
+        "--use-replica", "Use the replica, and lose all changes that are newer than it", type="checkbox"
+    )
     return Dialog(
         command="guest recover",
         title="Recover",
         text=f"The VM is assigned to another node. If {row['node']} only lost its network, the VM still runs there.",
-        facts=tuple(copies),
+        facts=tuple(replicas),
         fields=(
             _fixed("--from", row["node"]),
-            _node_field("--to", "To", overview, row["node"], _holder(row)),
-            *([use_copy] if row["replicas"] else []),
+            _node_field("--to", "To", overview, row["node"], _replica_node(row)),
+            *([use_replica] if row["replicas"] else []),
         ),
         promise=f"I have made sure that {row['node']} is powered off",
         button="Recover",
@@ -115,19 +119,23 @@ def _take(row: GuestRow, overview: Overview) -> Dialog:
     )
 
 
-def _protect(row: GuestRow, _: Overview) -> Dialog:
+def _add_to_ha(row: GuestRow, _: Overview) -> Dialog:
     text = "If the VM's node fails, another node restarts the VM. This needs shared storage."
     facts = ["The VM is stopped if its node has no quorum for the grace period."]
     if row["replicas"]:
         facts.insert(0, "This VM has only a replica on other nodes, so it is not restarted automatically. Use Recover.")
-    patience = Field("--grace-period", "Grace period in seconds", type="number", value=str(row["grace_period_s"] or 10))
-    return Dialog("ha add", "Add to HA", text, (patience,), "Add to HA", "", facts=tuple(facts))
+    grace_period = Field(
+        "--grace-period", "Grace period in seconds", type="number", value=str(row["grace_period_s"] or 10)
+    )
+    return Dialog("ha add", "Add to HA", text, (grace_period,), "Add to HA", "", facts=tuple(facts))
 
 
 def _replicate(row: GuestRow, overview: Overview) -> Dialog:
-    target = _node_field("NODE", "To", overview, row["node"], _holder(row))
+    target = _node_field("NODE", "To", overview, row["node"], _replica_node(row))
     usable = [choice for choice in target.choices if not choice.problem]
-    absent = {copy["node"] for copy in row["replicas"]} - {choice.value for choice in usable}  # its job can be removed
+    absent = {replica["node"] for replica in row["replicas"]} - {
+        choice.value for choice in usable
+    }  # its job can be removed
     fields = (
         replace(target, choices=(*usable, *(Choice(name, name, "unavailable") for name in sorted(absent)))),
         Field("--every", "Interval", "Such as 30s, 15m, 2h or 1d. Default: 15m."),
@@ -149,7 +157,7 @@ def _destroy(row: GuestRow, overview: Overview) -> Dialog:
 
 async def _create(_: Request, cluster: AsyncClient, status: Status) -> Dialog:
     try:
-        free = f"Leave it empty for the next free one, now {await vmids.next_number(cluster, reserve=False)}."
+        free = f"Leave it empty for the next free one, now {await vmids.next_vmid(cluster, reserve=False)}."
     except ClientError as error:
         free = f"No free ID was found: {error.message}."
     return Dialog(
@@ -182,7 +190,7 @@ async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
     return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests", unlimited=True)
 
 
-async def _suspend(_: Request, __: AsyncClient, ___: Status) -> Dialog:
+async def _pause(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     text = "This affects the whole cluster. HA guests keep running without quorum, and none is restarted automatically."
     length = Field("--for", "Duration", "Such as 30m or 2h; at most 1d.", value="30m", required=True)
     facts = ("If a node fails during the pause, its guests stay down until the pause is over.", f"{OTHER_FENCING}.")
@@ -216,8 +224,8 @@ _ABOUT_GUEST: dict[str, Describe] = {
         needs_quorum=False,
     ),
     "migrate": _migrate,
-    "take": _take,
-    "protect": _protect,
+    "take": _recover,
+    "protect": _add_to_ha,
     "unprotect": partial(
         _simple, "ha remove", "Remove from HA", "The VM is no longer fenced or restarted automatically."
     ),
@@ -228,6 +236,6 @@ DIALOGS: Final[dict[str, Build]] = {
     **{f"guest-{word}": _about_guest(describe) for word, describe in _ABOUT_GUEST.items()},
     "guest-create": _create,
     "guest-drain": _drain,
-    "maintenance-on": _suspend,
+    "maintenance-on": _pause,
     "maintenance-off": _resume,
 }

@@ -21,7 +21,7 @@ async def guest_metrics(cluster: AsyncClient) -> list[Metric]:
         info.add(1, guest=vmid, name=row["name"], node=row["node"], state=state or "unknown")
         running.add(None if state is None else state in ("running", "moving") and bool(row["since"]), guest=vmid)
         protected.add(row["grace_period_s"] is not None, guest=vmid)
-        for copy in row["replicas"]:
-            copied.add(copy["time"], guest=vmid, target=copy["node"])
-            interval.add(copy["every_s"], guest=vmid, target=copy["node"])
+        for replica in row["replicas"]:
+            copied.add(replica["time"], guest=vmid, target=replica["node"])
+            interval.add(replica["every_s"], guest=vmid, target=replica["node"])
     return [info, running, protected, copied, interval]

@@ -23,7 +23,7 @@ from guests.cluster.overview import (
     read_overview,
     read_reports,
 )
-from guests.cluster.recovery_nodes import read_takers
+from guests.cluster.recovery_nodes import read_recovery_nodes
 from guests.web.consoles import load_page, open_console
 from guests.web.dialogs import DIALOGS
 
@@ -82,7 +82,7 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
         "consoles": {kind: NAMES[kind] for kind in consoles_of(guest)},
         "file": guest.path,
         "is_orphan": is_orphan,
-        "takers": await read_takers(cluster, guest) if is_orphan else [],
+        "recovery_nodes": await read_recovery_nodes(cluster, guest) if is_orphan else [],
         "problems": [one for one in status.get("problems", ()) if one.get("guest") == vmid],
         "managed_elsewhere": await find_other_manager(cluster),
     }

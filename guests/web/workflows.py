@@ -17,7 +17,7 @@ from guests.admin import create, ha, ha_pause, migration, power, recovery, repli
 from guests.admin.drain import drain_node
 from guests.admin.session import LOG_EVERY, Session
 from guests.config.ha_pause import parse_length
-from guests.config.ha_settings import DEFAULT_PATIENCE, MAX_PATIENCE
+from guests.config.ha_settings import DEFAULT_GRACE_PERIOD, MAX_GRACE_PERIOD
 from guests.config.jobs import schedule_for
 from guests.config.options import parse_network
 
@@ -50,7 +50,7 @@ class _Progress:
 
 def _run(workflow: Callable[[Job, Session], Awaitable[Result]], job: Job) -> Result:
     """Run a workflow in an event loop, with the rights of the page's user."""
-    if job.dry_run and workflow not in (_migrate, _drain, _take, _protect):
+    if job.dry_run and workflow not in (_migrate, _drain, _recover, _add_to_ha):
         raise UsageError(f"{job.order.workflow} has no preview; nothing was changed")
 
     async def connect() -> Result:
@@ -121,29 +121,29 @@ async def _drain(job: Job, session: Session) -> Result:
     return result
 
 
-async def _take(job: Job, session: Session) -> Result:
+async def _recover(job: Job, session: Session) -> Result:
     vmid, notes = _read_id(job), []
 
-    async def confirm(takeover: recovery.Takeover) -> None:
+    async def confirm(risks: recovery.RecoveryRisks) -> None:
         """Require the checkbox for a copy. The user has already confirmed that the node is off."""
-        if takeover.copy_time and not job.has("--use-replica"):
-            text = f"only a replica is available, and it is {format_age(time.time() - takeover.copy_time)} old"
+        if risks.replica_time and not job.has("--use-replica"):
+            text = f"only a replica is available, and it is {format_age(time.time() - risks.replica_time)} old"
             raise UsageError(f"{text}; nothing was changed", 'select "Use the replica" to confirm')
-        notes.append(summaries.describe_takeover(takeover, f"clusterctl guest start {vmid}"))
+        notes.append(summaries.describe_recovery(risks, f"clusterctl guest start {vmid}"))
 
-    result = await recovery.take(session, vmid, job.text("--from"), job.text("--to"), confirm, dry_run=job.dry_run)
+    result = await recovery.recover(session, vmid, job.text("--from"), job.text("--to"), confirm, dry_run=job.dry_run)
     return _summarize(job, result, *notes)
 
 
-async def _protect(job: Job, session: Session) -> Result:
-    patience = job.optional_number("--grace-period", 1, MAX_PATIENCE) or DEFAULT_PATIENCE
+async def _add_to_ha(job: Job, session: Session) -> Result:
+    grace_period = job.optional_number("--grace-period", 1, MAX_GRACE_PERIOD) or DEFAULT_GRACE_PERIOD
     guest = await session.read_guest(_read_id(job))
-    result = await ha.protect(session, guest, patience, dry_run=job.dry_run)
-    return _summarize(job, result, *summaries.describe_protection(result, guest.node))
+    result = await ha.add_to_ha(session, guest, grace_period, dry_run=job.dry_run)
+    return _summarize(job, result, *summaries.describe_ha(result, guest.node))
 
 
-async def _unprotect(job: Job, session: Session) -> Result:
-    return await ha.unprotect(session, _read_id(job))
+async def _remove_from_ha(job: Job, session: Session) -> Result:
+    return await ha.remove_from_ha(session, _read_id(job))
 
 
 async def _replicate(job: Job, session: Session) -> Result:
@@ -151,12 +151,12 @@ async def _replicate(job: Job, session: Session) -> Result:
     return await replication.replicate(session, _read_id(job), job.text("NODE"), schedule, remove=job.has("--remove"))
 
 
-async def _suspend(job: Job, session: Session) -> Result:
-    return await ha_pause.turn_on(session, job.parse("--for", parse_length))
+async def _pause(job: Job, session: Session) -> Result:
+    return await ha_pause.pause_ha(session, job.parse("--for", parse_length))
 
 
 async def _resume(_: Job, session: Session) -> Result:
-    return await ha_pause.turn_off(session)
+    return await ha_pause.resume_ha(session)
 
 
 WORKFLOWS: dict[str, Callable[[Job], Result]] = {
@@ -168,11 +168,11 @@ WORKFLOWS: dict[str, Callable[[Job], Result]] = {
     "guest reset": partial(_run, partial(_switch, "reset")),
     "guest migrate": partial(_run, _migrate),
     "guest drain": partial(_run, _drain),
-    "guest recover": partial(_run, _take),
-    "ha add": partial(_run, _protect),
-    "ha remove": partial(_run, _unprotect),
+    "guest recover": partial(_run, _recover),
+    "ha add": partial(_run, _add_to_ha),
+    "ha remove": partial(_run, _remove_from_ha),
     "guest replicate": partial(_run, _replicate),
-    "ha pause": partial(_run, _suspend),
+    "ha pause": partial(_run, _pause),
     "ha resume": partial(_run, _resume),
 }
 """The words of a command -> the function that does the same for a page."""

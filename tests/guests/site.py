@@ -151,7 +151,7 @@ class Site:
 
     # guests
 
-    def next_number(self) -> int:
+    def next_vmid(self) -> int:
         """Return a number that no guest of this site has had."""
         self._next += 1
         return self._next
@@ -168,7 +168,7 @@ class Site:
         **keys: object,
     ) -> int:
         """Add a guest that counts, as an administrator would by hand. more: follows the counter's part of the disk."""
-        vmid = self.next_number()
+        vmid = self.next_vmid()
         folder = self.images(vmid, None if shared else node)
         folder.mkdir(parents=True)
         (raw := folder / f"vm-{vmid}-disk-0.raw").write_bytes(counter_disk(dirty) + more)

@@ -20,7 +20,7 @@ from guests.service import activity, inspection
 from guests.service.backup import backups
 from guests.service.lifecycle import cold_start
 from guests.service.migration import incoming, memory_transfer, outgoing
-from guests.service.replication.replica_store import Copies
+from guests.service.replication.replica_store import ReplicaStore
 from guests.service.storage import blocking_io
 from guests.service.transfer import connections, throttling
 from guests.service.transfer.disk_transfer import Sender
@@ -61,14 +61,14 @@ def keep_consoles() -> None:
 
 
 def hold_finish() -> None:
-    finish = Copies.finish
+    finish = ReplicaStore.finish
 
-    def held(self: Copies, vmid: int, storages: Any) -> None:
-        if (copy := self.get(vmid)) and copy.step:
+    def held(self: ReplicaStore, vmid: int, storages: Any) -> None:
+        if (replica := self.get(vmid)) and replica.step:
             asyncio.run(wait_at("merge"))
         finish(self, vmid, storages)
 
-    Copies.finish = held
+    ReplicaStore.finish = held
 
 
 def limit_speed() -> None:
@@ -92,7 +92,7 @@ if __name__ == "__main__":
     hold(Sender, "attach", before="attach")
     hold(Sender, "mirror", after="mirrored")
     hold(Sender, "finish_mirrors", before="finish")
-    hold(outgoing._Departure, "_release_memory", before="switch")
+    hold(outgoing._OutgoingMigration, "_release_memory", before="switch")
     hold(incoming, "commit", before="commit", after="committed")
     hold_finish()
     hold_back_filter()

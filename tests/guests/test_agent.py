@@ -35,19 +35,19 @@ def answering(folder: Path, *answers: bytes) -> Iterator[list[str]]:
         thread.join()
 
 
-def card(*addresses: object) -> bytes:
+def nic(*addresses: object) -> bytes:
     return json.dumps({"return": [{"ip-addresses": [{"ip-address": one} for one in addresses]}]}).encode() + b"\n"
 
 
 def test_only_a_few_useful_addresses_are_reported(tmp_path: Path) -> None:
     with answering(
-        tmp_path, card("127.0.0.1", "fe80::1%\x1b[2J", "2001:db8::1", *(f"192.0.2.{n}" for n in range(1, 4)), "fd00::1")
+        tmp_path, nic("127.0.0.1", "fe80::1%\x1b[2J", "2001:db8::1", *(f"192.0.2.{n}" for n in range(1, 4)), "fd00::1")
     ):
         assert agent.read_addresses(tmp_path) == ["192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1"]
 
 
 @pytest.mark.parametrize(
-    "answer", [b"", b"[" * 100_000 + b"\n", b"x" * (1 << 20), b'{"return": 1}\n', card(7), card("\x1b")], ids=len
+    "answer", [b"", b"[" * 100_000 + b"\n", b"x" * (1 << 20), b'{"return": 1}\n', nic(7), nic("\x1b")], ids=len
 )
 def test_any_other_answer_means_no_addresses(tmp_path: Path, answer: bytes) -> None:
     with answering(tmp_path, answer):

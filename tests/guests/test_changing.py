@@ -93,7 +93,7 @@ def test_other_lines_of_common_guides(site: Site, image: Path, tmp_path: Path) -
 def test_a_template_stays_as_it_is_while_clones_are_linked_to_it(site: Site) -> None:
     base = site.add_guest(form="qcow2", smbios1="uuid=00000000-0000-0000-0000-000000000001")
     site.run("template", base)
-    linked, full = (site.run("clone", base, site.next_number(), *more)["id"] for more in ((), ("--full",)))
+    linked, full = (site.run("clone", base, site.next_vmid(), *more)["id"] for more in ((), ("--full",)))
     assert not list_identities(keys_of(site, base)) & list_identities(keys_of(site, linked))
     for words in (("set", "template=0"), ("destroy", "--yes"), ("resize", "ide0", "1G"), ("migrate", "n2")):
         assert f"linked clones (VM {linked})" in site.attempt(words[0], base, *words[1:]).fails(6)
@@ -113,7 +113,7 @@ def test_a_template_stays_as_it_is_while_clones_are_linked_to_it(site: Site) -> 
 def test_a_linked_clone_is_replicated_moved_back_and_forth_and_taken(site: Site) -> None:
     base = site.add_guest(form="qcow2", more=(data := os.urandom(1 << 20)))
     site.run("template", base)
-    site.run("start", vmid := site.run("clone", base, site.next_number())["id"])
+    site.run("start", vmid := site.run("clone", base, site.next_vmid())["id"])
     site.wait_counting(vmid)
     site.run("replicate", vmid, "n2", "--every", "1d")
     site.run("migrate", vmid, "n2", "--online")
@@ -131,7 +131,7 @@ def test_a_linked_clone_is_replicated_moved_back_and_forth_and_taken(site: Site)
 
 def test_a_drain_moves_a_template_after_its_linked_clones(site: Site) -> None:
     site.run("template", vmid := site.add_guest())
-    clone = site.run("clone", vmid, site.next_number())["id"]
+    clone = site.run("clone", vmid, site.next_vmid())["id"]
     site.run("drain", "n1")
     assert "n1" not in (site.owner(vmid), site.owner(clone))
 
@@ -181,7 +181,7 @@ def test_a_wrong_setting_changes_nothing(site: Site, setting: str, reason: str) 
 
 
 def test_a_container_and_a_volume_of_ceph_are_refused_by_name(site: Site) -> None:
-    site.put(f"nodes/n1/lxc/{(vmid := site.next_number())}.conf", "arch: amd64\n")
+    site.put(f"nodes/n1/lxc/{(vmid := site.next_vmid())}.conf", "arch: amd64\n")
     assert "is a container" in site.attempt("start", vmid).fails(7)
     with site.cluster.client(3) as client:
         client.remove(f"nodes/n1/lxc/{vmid}.conf")
@@ -224,7 +224,7 @@ def test_a_disk_grows_while_its_guest_runs(site: Site, form: str) -> None:
 
 
 def test_a_crash_during_a_clone_leaves_nothing(site: Site) -> None:
-    vmid, new = site.start_guest(), site.next_number()
+    vmid, new = site.start_guest(), site.next_vmid()
     with site.holding(1, "finish") as reached:
         cloning = site.begin("clone", vmid, new)
         reached()
@@ -246,14 +246,14 @@ def test_a_backup_opens_with_standard_tools_and_is_restored_beside_its_original(
     assert count and rest == data
     assert [(row["backup"], row["nodes"]) for row in site.run("backups", vmid)["backups"]] == [(name, ["n1"])]
     assert "already exists" in site.attempt("restore", name, vmid).fails(6)
-    new = site.run("restore", name, site.next_number(), "--on", "n2")["id"]
+    new = site.run("restore", name, site.next_vmid(), "--on", "n2")["id"]
     assert not list_identities(keys_of(site, vmid)) & list_identities(keys_of(site, new))
     assert site.read_disk(site.images(new, 2) / f"vm-{new}-disk-0.qcow2") == (count, data)
 
 
 @pytest.mark.parametrize("damage", ["flip", "cut", "configuration"])
 def test_a_damaged_backup_is_refused(site: Site, damage: str) -> None:
-    name, new = site.run("backup", site.add_guest(), "shared")["backup"], site.next_number()
+    name, new = site.run("backup", site.add_guest(), "shared")["backup"], site.next_vmid()
     path = (
         site.folder
         / "shared/dump"

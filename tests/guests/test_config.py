@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from clusterd.client import ConfigRefused, Failed
 from guests.config import jobs
 from guests.config.guest_file import snapshot_names
-from guests.config.ha_settings import Protection, parse_protection
+from guests.config.ha_settings import HaSettings, parse_ha_settings
 from guests.config.machine import Startup, parse_machine
-from guests.config.options import Route, choose_address, read_mac_prefix, read_number_range, read_route, read_workers
+from guests.config.options import Route, choose_address, read_mac_prefix, read_route, read_vmid_range, read_workers
 from guests.config.storage import Storage, Storages
 from guests.qemu.command_line import Descriptors, guest_arguments
 from guests.qemu.tap import Tap
@@ -185,9 +185,9 @@ def test_a_volume_that_cannot_work_is_named(volume: str, reason: str) -> None:
 
 
 def test_r243_numbers_start_at_100() -> None:
-    assert read_number_range("") == range(100, 1_000_000)
-    assert read_number_range("next-id: lower=100000") == range(100_000, 1_000_000)
-    assert read_number_range("next-id: upper=200") == range(100, 200)
+    assert read_vmid_range("") == range(100, 1_000_000)
+    assert read_vmid_range("next-id: lower=100000") == range(100_000, 1_000_000)
+    assert read_vmid_range("next-id: upper=200") == range(100, 200)
 
 
 @pytest.mark.parametrize(
@@ -214,7 +214,7 @@ def test_replication_can_have_its_own_network() -> None:
 )
 def test_an_invalid_option_is_named(line: str) -> None:
     with pytest.raises(ConfigRefused, match=f"^datacenter.cfg: {line.partition(':')[0]}: "):
-        for read in (read_route, read_number_range, read_workers, read_mac_prefix):
+        for read in (read_route, read_vmid_range, read_workers, read_mac_prefix):
             read(line)
 
 
@@ -245,5 +245,5 @@ def test_editing_a_job_keeps_the_others() -> None:
 
 
 def test_only_a_valid_mark_protects() -> None:
-    assert parse_protection(Protection(10, 2).text) == Protection(10, 2)
-    assert parse_protection("") is parse_protection("patience: 0\nnode: 1") is None
+    assert parse_ha_settings(HaSettings(10, 2).text) == HaSettings(10, 2)
+    assert parse_ha_settings("") is parse_ha_settings("patience: 0\nnode: 1") is None

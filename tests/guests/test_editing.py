@@ -58,12 +58,12 @@ def test_the_seed_has_the_user_and_the_network() -> None:
     user = json.loads(seed["user-data"].removeprefix("#cloud-config"))
     assert (user["hostname"], user["user"]) == ("web-1", {"name": "anna"})
     assert user["ssh_authorized_keys"] == ["ssh-ed25519 AAAA"]
-    card, resolver = json.loads(seed["network-config"])["config"]
-    assert card["subnets"] == [
+    nic, resolver = json.loads(seed["network-config"])["config"]
+    assert nic["subnets"] == [
         {"type": "static", "address": "192.0.2.10/24", "gateway": "192.0.2.1"},
         {"type": "ipv6_slaac"},
     ]
-    assert (card["mac_address"], resolver["address"]) == ("bc:24:11:12:34:56", ["192.0.2.53"])
+    assert (nic["mac_address"], resolver["address"]) == ("bc:24:11:12:34:56", ["192.0.2.53"])
     assert parse_machine(100, text.replace("memory: 4096", "memory: 64")).seed == seed
     assert parse_machine(100, text.replace("anna", "bert")).seed["meta-data"] != seed["meta-data"]
 
@@ -92,9 +92,9 @@ def test_a_setting_reaches_the_command_line(text: str, word: str) -> None:
 
 
 def test_the_kernel_moves_the_packets_if_it_has_vhost() -> None:
-    card = "net0: virtio=02:00:00:00:00:01,bridge=a"
-    assert "tap,id=net0,fd=9,vhost=on,vhostfd=10" in arguments(card, vhost=10)
-    assert "vhost" not in arguments(card)
+    nic = "net0: virtio=02:00:00:00:00:01,bridge=a"
+    assert "tap,id=net0,fd=9,vhost=on,vhostfd=10" in arguments(nic, vhost=10)
+    assert "vhost" not in arguments(nic)
 
 
 @pytest.mark.parametrize(("every", "later", "due"), [(DAY, -1, -DAY), (DAY, 3600, 0), (7 * DAY, 6 * DAY, 0)])

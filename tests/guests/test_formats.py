@@ -27,7 +27,7 @@ from guests.cluster import console_socket, reports
 from guests.cluster.reports import GuestState, Report, Trouble
 from guests.cluster.tree import Guest
 from guests.config.guest_file import renumbering_lock
-from guests.config.ha_settings import Protection, parse_protection
+from guests.config.ha_settings import HaSettings, parse_ha_settings
 from guests.config.options import Route
 from guests.core.planned_work import PlannedWork
 from guests.fencing.fencer import UNIT
@@ -35,7 +35,7 @@ from guests.qemu import quiescing
 from guests.qemu.paths import HostPaths, Process
 from guests.qemu.starter import Launch
 from guests.service.migration.incoming import Arrival
-from guests.service.replication.replica_store import Copy
+from guests.service.replication.replica_store import Replica
 from guests.service.transfer.dirty_bitmaps import bitmap_name
 from tests.guests import recording_service
 from tests.guests.recording_service import describe_parameters, describe_shape
@@ -69,12 +69,15 @@ def test_the_operations_take_the_same_parameters() -> None:
         (Guest(vmid=100, node="n1", revision=7, text="kvm: 0"), '[100, "n1", 7, "kvm: 0"]'),
         (Route(network="10.0.0.0/8", secure=True, limit=7), '["10.0.0.0/8", true, 7]'),
         (
-            Arrival(node="n1", revision=7, created=["v"], is_takeover=True, uses_copy=False),
+            Arrival(node="n1", revision=7, created=["v"], is_recovery=True, uses_replica=False),
             '["n1", 7, ["v"], true, false]',
         ),
-        (Copy(generation="g", time=7, identity="u", sizes={"v": 9}, step="merge"), '["g", 7, "u", {"v": 9}, "merge"]'),
         (
-            PlannedWork(revision=1, window=2, window_end=3.0, unconfirmed=[4], daemon=5, restart_end=6.0),
+            Replica(generation="g", time=7, identity="u", sizes={"v": 9}, step="merge"),
+            '["g", 7, "u", {"v": 9}, "merge"]',
+        ),
+        (
+            PlannedWork(revision=1, pause_length=2, pause_end=3.0, unconfirmed=[4], daemon=5, restart_end=6.0),
             "[1, 2, 3.0, [4], 5, 6.0]",
         ),
         (
@@ -116,8 +119,8 @@ def test_a_report_keeps_its_keys() -> None:
 
 def test_an_ha_file_keeps_its_keys() -> None:
     text = "node: 2\npatience: 133\nrelaxed: 123\n"
-    settings = Protection(patience=10, node=2, relaxed=123)
-    assert (settings.text, parse_protection(text)) == (text, settings)
+    settings = HaSettings(grace_period=10, node=2, relaxed=123)
+    assert (settings.text, parse_ha_settings(text)) == (text, settings)
 
 
 def test_the_fencer_and_the_fence_unit_find_a_guest_of_the_previous_version(tmp_path: Path) -> None:
@@ -127,7 +130,7 @@ def test_the_fencer_and_the_fence_unit_find_a_guest_of_the_previous_version(tmp_
     start = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
     for name, text in {"process": f"[{os.getpid()}, {start}]", "patience": "7", "relaxed": "9.5"}.items():
         (folder / name).write_text(text)
-    assert list(paths.protected()) == [("100", Process(os.getpid(), start), 7, 9.5)]
+    assert list(paths.list_ha_guests()) == [("100", Process(os.getpid(), start), 7, 9.5)]
 
     unit = (ROOT / "systemd/clusterd-guests-fence.service").read_text()
     assert f" {HostPaths().run}/*/patience;" in unit

@@ -120,19 +120,19 @@ def test_protection_is_refused_with_every_missing_condition(site: Site) -> None:
 def test_r176_only_changed_blocks_are_copied_also_after_a_restart(site: Site) -> None:
     content = os.urandom(4 << 20)
     vmid = site.start_guest(form="qcow2", more=content)
-    copy = site.images(vmid, 2) / f"vm-{vmid}-disk-0.qcow2.copy"
+    replica = site.images(vmid, 2) / f"vm-{vmid}-disk-0.qcow2.copy"
     assert site.run("replicate", vmid, "n2", "--every", "1h")["bytes"] > len(content)
     site.wait_counting(vmid)
     before = site.counts(vmid)[-1]
     assert site.run("replicate", vmid, "n2")["bytes"] < 128 << 10  # one block
-    count, rest = site.read_disk(copy)
+    count, rest = site.read_disk(replica)
     assert before <= count <= site.counts(vmid)[-1] and rest == content
     site.run("shutdown", vmid)
     site.run("start", vmid)
     site.wait_counting(vmid)
     site.run("shutdown", vmid)
     assert site.run("replicate", vmid, "n2")["bytes"] < 128 << 10  # one block
-    assert site.read_disk(copy) == (site.counts(vmid)[-1], content)
+    assert site.read_disk(replica) == (site.counts(vmid)[-1], content)
     site.run("replicate", vmid, "n2", "--remove")
     assert site.volumes(vmid, 2) == [] and site.run("status", vmid)["replicas"] == []
 
@@ -157,7 +157,7 @@ def test_r084_the_direction_turns_with_a_migration(site: Site) -> None:
     assert (site.volumes(vmid, 1), site.volumes(vmid, 2)) == ([f"{disk}.copy"], [disk])
     assert site.run("replicate", vmid, "n1", "--every", "1s")["bytes"] < 128 << 10  # one block
     since = time.time()
-    wait_until(lambda: site.report(1).copies[vmid] > since, "a scheduled copy")
+    wait_until(lambda: site.report(1).replicas[vmid] > since, "a scheduled copy")
     site.check_runs_only_on(vmid, 2)
     site.run("stop", vmid)
     site.run("replicate", vmid, "n1", "--every", "1h")
@@ -182,7 +182,7 @@ def test_a_copy_is_used_only_after_its_age_was_confirmed(site: Site) -> None:
     wait_until(lambda: site.state(vmid, 2) == "running", "running")
     assert first_count_of_last_start(site, vmid) == count + 1
     site.repair()
-    wait_until(lambda: vmid in site.report(1).copies, "a copy on n1")
+    wait_until(lambda: vmid in site.report(1).replicas, "a copy on n1")
     assert site.volumes(vmid, 1) == [f"vm-{vmid}-disk-0.raw", f"vm-{vmid}-disk-0.raw.copy"]
 
 

@@ -97,7 +97,7 @@ def test_a_node_that_cannot_write_to_the_disks_is_no_standby(site: Site, nas: Pa
 @pytest.mark.needs("root")
 def test_a_copy_leaves_room_for_the_guests_on_its_storage(site: Site, nas: Path) -> None:
     vmid = site.add_guest(more=os.urandom(1 << 20) * 100)
-    for words in (("backup", vmid, "nas"), ("clone", vmid, site.next_number(), "--storage", "nas")):
+    for words in (("backup", vmid, "nas"), ("clone", vmid, site.next_vmid(), "--storage", "nas")):
         assert "storage nas is almost full" in site.attempt(*words).fails(1)
         assert not any(path.is_file() for path in nas.rglob("*"))
     (nas / "other").write_bytes(bytes(50 << 20))
@@ -132,11 +132,11 @@ def test_a_storage_that_hangs_in_the_last_moment_does_not_keep_the_guest_paused(
 def test_the_end_of_a_qemu_is_reported_with_its_node_and_its_last_message(site: Site) -> None:
     vmid = site.add_guest()
     with site.holding(1, "attach") as reached:
-        copy = site.begin("replicate", vmid, "n2")
+        replica = site.begin("replicate", vmid, "n2")
         reached()
         (qemu := site.paths(1).process(f"{vmid}-disks")).send(signal.SIGTERM)
         wait_until(lambda: not qemu.exists(), "its end")
-    error = copy.fails(1)
+    error = replica.fails(1)
     assert "n1: QEMU" in error and "terminating on signal 15" in error
 
 

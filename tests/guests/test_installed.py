@@ -153,12 +153,12 @@ def test_the_end_of_the_guard_kills_the_protected_guests(nodes: list[NamespaceHo
     host.run("systemctl", "start", "clusterd-guests-guard")
     host.run_line("echo 10 > /run/clusterd-guests/106/patience")
     wait_counting(host)
-    guard, pid = main_pid(host, "clusterd-guests-guard"), main_pid(host)
+    fencer, pid = main_pid(host, "clusterd-guests-guard"), main_pid(host)
     host.run("systemctl", "restart", "clusterd-guests")
-    wait_until(lambda: main_pid(host, "clusterd-guests-guard") != guard)
+    wait_until(lambda: main_pid(host, "clusterd-guests-guard") != fencer)
     wait_until(lambda: host.run_line("systemctl is-active clusterd-guests-guard", check=False).stdout == "active\n")
     wait_counting(host)
-    assert main_pid(host) == pid and host.run("test", "-e", f"/proc/{guard}", check=False).returncode == 1
+    assert main_pid(host) == pid and host.run("test", "-e", f"/proc/{fencer}", check=False).returncode == 1
     host.run("systemctl", "kill", "--signal=STOP", "clusterd-guests-guard")
     wait_until(lambda: main_pid(host) == "0")
     assert host.run_line("systemctl show --value --property=Result clusterd-guests-fence").stdout == "success\n"

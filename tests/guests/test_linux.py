@@ -74,7 +74,7 @@ def vmid(site: Site) -> Iterator[int]:
     add_bridge()
     try:
         options = "--emulate", "--memory", 192, "--import", IMAGE, "--net", BRIDGE
-        number = site.run("create", site.next_number(), *options, node=1)["id"]
+        number = site.run("create", site.next_vmid(), *options, node=1)["id"]
         site.run("set", number, "vga=serial0", "agent=1", f"smbios1=serial={ADDRESS}")
         yield number
     finally:
@@ -126,7 +126,7 @@ def test_it_is_backed_up_frozen_and_restored(site: Site, vmid: int) -> None:
         shell.check_writer()
     site.run("stop", vmid)
     site.run("destroy", vmid, "--yes")
-    restored = site.run("restore", made["backup"], site.next_number(), "--on", "n3")["id"]
+    restored = site.run("restore", made["backup"], site.next_vmid(), "--on", "n3")["id"]
     with closing(Shell(site, restored, 3)) as shell:
         assert shell("cat /data/late") == "only-in-the-cache"
 
@@ -204,9 +204,9 @@ def test_efi_variables_and_the_tpm_follow_a_move_a_clone_and_a_backup(site: Site
         assert int(shell(f"({clock})")) == first
         assert shell(rf"{prepare}; printf '\x07\0\0\0kept' >{variable}") == ""
         assert '"name": "anna"' in shell("mkdir /tmp/cd; mount -o ro /dev/sr0 /tmp/cd; cat /tmp/cd/user-data")
-        clone = site.run("clone", vmid, site.next_number())["id"]
+        clone = site.run("clone", vmid, site.next_vmid())["id"]
     site.run("stop", vmid)
-    restored = site.run("restore", site.run("backup", clone)["backup"], site.next_number(), "--on", "n1")["id"]
+    restored = site.run("restore", site.run("backup", clone)["backup"], site.next_vmid(), "--on", "n1")["id"]
     with closing(Shell(site, restored)) as shell:
         assert shell(f"{prepare}; tail -c 4 {variable}") == "kept"
         assert int(shell(f"({clock})")) == first + 1

@@ -16,40 +16,40 @@ from tests.harness.examples import command_lines, example
 from tests.harness.waiting import wait_until
 
 pytestmark = [pytest.mark.system, needs_qemu]
-PATIENCE = 2
+GRACE_PERIOD = 2
 
 
-def start_protected(site: Site) -> int:
+def start_ha_guest(site: Site) -> int:
     vmid = site.start_guest(shared=True, direct=True)
-    site.ha("add", vmid, "--grace-period", PATIENCE).succeeds()
+    site.ha("add", vmid, "--grace-period", GRACE_PERIOD).succeeds()
     return vmid
 
 
 def check_counting(site: Site, vmid: int) -> None:
     """Check that a guest counts on n1 for longer than the other nodes would wait without planned work."""
-    end = time.monotonic() + PATIENCE + 2.5
+    end = time.monotonic() + GRACE_PERIOD + 2.5
     while time.monotonic() < end:
         site.wait_counting(vmid)
         assert site.qemus(vmid) == [1] and not site.qemu(vmid, 1).is_paused()
 
 
 def test_a_protected_guest_does_not_notice_the_restart_of_all_services(site: Site) -> None:
-    vmid = start_protected(site)
-    guard = Process(*read_record(site.paths(1).run / "guard"))
+    vmid = start_ha_guest(site)
+    fencer = Process(*read_record(site.paths(1).run / "guard"))
     with site.cluster.client(1) as client, planned_restart(client, SimpleNamespace(is_default=False)):
         site.stop_service(1, signal.SIGTERM)
         site.cluster.stop(1)
         check_counting(site, vmid)
         site.boot(1)
     wait_until(lambda: "relaxed" not in site.read(f"ha/guests/{vmid}"), "the end of the mark")
-    assert not guard.exists()
+    assert not fencer.exists()
     site.check_runs_only_on(vmid, 1)
     site.cluster.cut("1", "2,3")
     wait_until(lambda: 1 not in site.qemus(vmid), "the new guard to kill the guest")
 
 
 def test_maintenance_suspends_fencing_until_the_guard_has_confirmed_its_end(site: Site) -> None:
-    vmid = start_protected(site)
+    vmid = start_ha_guest(site)
     pause, resume = (line.split()[2:] for line in command_lines(example("docs/how-to/plan-maintenance.md", "ha pause")))
     answer = site.ha(*pause).succeeds()
     assert answer["unconfirmed"] == [] and "Pacemaker, DLM and sbd" in answer["warnings"][0]
@@ -74,11 +74,11 @@ def follow(site: Site, advice: str, command: str) -> None:
 
 
 def test_no_node_sleeps_below_three_votes_until_the_guests_are_unprotected(site: Site) -> None:
-    vmid = start_protected(site)
+    vmid = start_ha_guest(site)
     for option in ("--dry-run", "--yes"):
         status, answer, _ = site.cluster.ctl(3, "node", "sleep", "n1", option)
         assert status == 6
-    assert site.qemus(vmid) == [1] and site.run("status", vmid)["grace_period_s"] == PATIENCE
+    assert site.qemus(vmid) == [1] and site.run("status", vmid)["grace_period_s"] == GRACE_PERIOD
     follow(site, answer["error"]["hint"], "ha remove")
     assert site.cluster.ctl(3, "node", "sleep", "n1", "--yes")[0] == 0
     assert site.cluster.ctl(3, "status")[1]["problems"] == []

@@ -31,7 +31,7 @@ def value(status: Any, node: str, data: bytes) -> Any:
 
 
 @pytest.mark.parametrize(
-    "storage, job, copies, quorate, fix",
+    "storage, job, replicas, quorate, fix",
     [
         ("nas", "", {}, True, f"{TAKE}n1"),
         ("far", "", {}, True, f"{TAKE}n2"),
@@ -42,11 +42,11 @@ def value(status: Any, node: str, data: bytes) -> Any:
         ("nas", "", {}, False, f"{TAKE}n1"),
     ],
 )
-def test_guest_of_an_offline_node(storage: str, job: str, copies: dict[int, int], quorate: bool, fix: str):
+def test_guest_of_an_offline_node(storage: str, job: str, replicas: dict[int, int], quorate: bool, fix: str):
     status = status_without_n3(quorate)
     tree = {"storage.cfg": STORAGES, "replication.cfg": job, GUEST: f"scsi0: {storage}:100/vm-100-disk-0.qcow2\n"}
     files = {".vmlist": VMLIST} | {path: tree[path] for path in list_files(status, VMLIST) if path in tree}
-    reports = {"n1": Report(1, 1, {}, {}, []), "n2": Report(1, 1, {}, copies, [])}
+    reports = {"n1": Report(1, 1, {}, {}, []), "n2": Report(1, 1, {}, replicas, [])}
     (found,) = find_problems(status, [value(status, node, one.encode()) for node, one in reports.items()], files)
     assert found["code"] == "guests_offline" and found["fix"].endswith(fix)
     assert ("Bring n3 back" in found["fix"], "quorum" in found["fix"]) == (fix == WAIT, not quorate)

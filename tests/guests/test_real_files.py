@@ -49,9 +49,9 @@ def test_real_files_start(site: Site) -> None:
     refused = []
     try:
         for keys in FILES:
-            add_file(site, keys, vmid := site.next_number())
+            add_file(site, keys, vmid := site.next_vmid())
             if keys.get("template") == "1":
-                vmid = site.run("clone", vmid, site.next_number())["id"]
+                vmid = site.run("clone", vmid, site.next_vmid())["id"]
             status, answer = site.attempt("start", vmid).wait()
             if status:
                 refused.append(answer["error"]["message"].removeprefix(f"{vmid}.conf: "))

@@ -6,12 +6,12 @@ import math
 
 import pytest
 
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.core.majority import find_quorum_obstacles, has_majority
 from guests.core.planned_work import PlannedWork
 from guests.core.timing import Absences, Isolation
 
-GUEST = 100, Protection(10, 1), PlannedWork()
+GUEST = 100, HaSettings(10, 1), PlannedWork()
 
 
 def test_a_guest_runs_until_its_patience_is_over() -> None:

@@ -56,8 +56,8 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
         site.check_runs_only_on(vmid, node)
         assert read_devices(site, vmid, node) == devices
 
-    card, disk = f"virtio=02:00:00:00:00:01,bridge={BRIDGE},mtu=1", "local:501/vm-501-disk-1.raw,cache=writeback"
-    vmid = site.add_guest(form="qcow2", vga="std", net0=card, virtio1=disk)
+    nic, disk = f"virtio=02:00:00:00:00:01,bridge={BRIDGE},mtu=1", "local:501/vm-501-disk-1.raw,cache=writeback"
+    vmid = site.add_guest(form="qcow2", vga="std", net0=nic, virtio1=disk)
     (site.images(vmid, 1) / "vm-501-disk-1.raw").write_bytes(data := os.urandom(1 << 20))
     run_old("start", vmid)
     run_old("replicate", vmid, "n2", "--every", "1d")

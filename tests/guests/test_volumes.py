@@ -12,7 +12,7 @@ from guests.config.storage import Storages
 from guests.qemu import volumes as module
 from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Unavailable, Volumes
-from guests.service.replication.replica_store import Copies, Copy
+from guests.service.replication.replica_store import Replica, ReplicaStore
 from tests.guests.site import needs_qemu
 
 pytestmark = [pytest.mark.system, needs_qemu]
@@ -55,9 +55,9 @@ def test_a_merge_waits_for_a_storage_that_is_late(paths: HostPaths, volumes: Vol
     subprocess.run(["qemu-io", "-c", "write -q -P 7 0 64k", delta], check=True)
     delta.parent.rename(tmp_path / "away")
     with pytest.raises(Unavailable):
-        Copies(paths, volumes).install(100, Copy("g", 1, "", {str(DISK): 1 << 20}, "merge"), STORAGES)
+        ReplicaStore(paths, volumes).install(100, Replica("g", 1, "", {str(DISK): 1 << 20}, "merge"), STORAGES)
     (tmp_path / "away").rename(delta.parent)
-    Copies(paths, volumes).promote(100, STORAGES)
+    ReplicaStore(paths, volumes).promote(100, STORAGES)
     subprocess.run(["qemu-io", "-c", "read -q -P 7 0 64k", volumes.path(DISK)], check=True)
     assert list(delta.parent.iterdir()) == [volumes.path(DISK)]
 

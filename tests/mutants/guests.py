@@ -13,8 +13,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "taken-without-the-margin",
         TIMING,
-        "protection.patience + MARGIN - now",
-        "protection.patience - now",
+        "ha_settings.grace_period + MARGIN - now",
+        "ha_settings.grace_period - now",
         "V1",
         "A guest is restarted while its killed QEMU may still write.",
         harness=TAKEN,
@@ -22,7 +22,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "taken-without-the-patience",
         TIMING,
-        "start + protection.patience + MARGIN",
+        "start + ha_settings.grace_period + MARGIN",
         "start + MARGIN",
         "V1",
         "A guest is restarted before the fence of its node has had its time.",
@@ -31,7 +31,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "guard-never-kills",
         TIMING,
-        "relaxed_until) >= patience",
+        "relaxed_until) >= grace_period",
         "relaxed_until) >= math.inf",
         "V1",
         "A guest outlives its patience.",
@@ -58,7 +58,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "mark-is-ignored",
         TIMING,
-        "        if protection.relaxed:\n            start",
+        "        if ha_settings.relaxed:\n            start",
         "        if False:\n            start",
         "V1",
         "A guest is restarted while its guard is relaxed.",
@@ -67,8 +67,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "mark-replaces-the-usual-wait",
         TIMING,
-        "self._marks[vmid][1] + protection.relaxed)",
-        "self._marks[vmid][1] + protection.relaxed - protection.patience - MARGIN)",
+        "self._marks[vmid][1] + ha_settings.relaxed)",
+        "self._marks[vmid][1] + ha_settings.relaxed - ha_settings.grace_period - MARGIN)",
         "V1",
         "A guest is restarted as soon as its guard is armed again.",
         harness=NEVER_RETURNS,
@@ -76,7 +76,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "second-mark-counts-from-the-first",
         TIMING,
-        " or self._marks[vmid][0] != protection.revision:",
+        " or self._marks[vmid][0] != ha_settings.revision:",
         ":",
         "V1",
         "A mark that was renewed is not waited for again.",
@@ -85,8 +85,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "guard-stays-relaxed",
         TIMING,
-        "max(self._since, relaxed_until) >= patience",
-        "max(self._since, math.inf if relaxed_until else 0.0) >= patience",
+        "max(self._since, relaxed_until) >= grace_period",
+        "max(self._since, math.inf if relaxed_until else 0.0) >= grace_period",
         "V1",
         "A planned restart relaxes the guard without a time limit.",
         harness=NEVER_RETURNS,
@@ -94,8 +94,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "guard-has-no-patience",
         TIMING,
-        "relaxed_until) >= patience",
-        "relaxed_until) >= min(patience, 10)",
+        "relaxed_until) >= grace_period",
+        "relaxed_until) >= min(grace_period, 10)",
         "V2",
         "A guest dies in an outage that is shorter than its patience.",
         harness="story:test_a_guest_runs_through_an_outage_within_its_patience",
@@ -103,8 +103,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "relaxed-guard-kills",
         TIMING,
-        "max(self._since, relaxed_until) >= patience",
-        "self._since >= patience",
+        "max(self._since, relaxed_until) >= grace_period",
+        "self._since >= grace_period",
         "V2",
         "Guests die during a planned restart.",
         harness="story:test_guests_do_not_notice_a_planned_restart_of_each_node",
@@ -112,8 +112,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "relaxed-before-the-commit",
         PLANNED,
-        "return Step(before, protection._replace(",
-        "return Step(max(before, wanted), protection._replace(",
+        "return Step(before, ha_settings._replace(",
+        "return Step(max(before, wanted), ha_settings._replace(",
         "V1",
         "The guard relaxes although the mark may never be committed.",
         harness="story:test_a_guard_does_not_relax_for_a_mark_that_was_not_committed",
@@ -121,7 +121,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "given-up-without-arming",
         PLANNED,
-        "before = min(present, max(wanted, now) if protection.relaxed else now)",
+        "before = min(present, max(wanted, now) if ha_settings.relaxed else now)",
         "before = present",
         "V1",
         "The mark is removed while the guard is still relaxed.",
@@ -130,10 +130,10 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "extended-without-a-new-mark",
         PLANNED,
-        "        if protection.relaxed != mark or before < wanted:\n",
-        "        if protection.relaxed == mark and before < wanted:\n"
+        "        if ha_settings.relaxed != mark or before < wanted:\n",
+        "        if ha_settings.relaxed == mark and before < wanted:\n"
         "            return Step(before, None, wanted)\n"
-        "        if protection.relaxed != mark:\n",
+        "        if ha_settings.relaxed != mark:\n",
         "V1",
         "The guard is relaxed for longer on the strength of the old mark.",
         harness="story:test_a_second_mark_is_counted_from_its_own_start",
@@ -223,8 +223,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "mark-counts-from-before-its-sight",
         TIMING,
-        "= protection.revision, now\n",
-        "= protection.revision, -math.inf\n",
+        "= ha_settings.revision, now\n",
+        "= ha_settings.revision, -math.inf\n",
         "V1",
         "A node that has rebooted does not wait for the whole mark.",
         harness="story:test_an_early_end_of_maintenance_does_not_shorten_the_wait_for_a_node_that_misses_it",
@@ -295,7 +295,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "maintenance-waits-for-no-guard",
         "guests/admin/ha_pause.py",
-        'failures = await _update_guards(session, "is paused")',
+        'failures = await _update_fencers(session, "is paused")',
         "failures = {}",
         "V2",
         "`ha pause` returns while the guards still fence.",
@@ -313,7 +313,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "maintenance-ends-unconfirmed",
         "guests/admin/ha_pause.py",
-        'failures = await _update_guards(session, "is armed")',
+        'failures = await _update_fencers(session, "is armed")',
         "failures = {}",
         "V2",
         "`ha resume` returns while the guards are still relaxed.",
@@ -322,7 +322,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "new-guard-needs-no-majority",
         "guests/fencing/fencer.py",
-        "while not guard.ask():",
+        "while not fencer.ask():",
         "while False:",
         "V1",
         "The replacement of a guard restarts the patience of its guests.",

@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-from guests.config.ha_settings import DEFAULT_PATIENCE
+from guests.config.ha_settings import DEFAULT_GRACE_PERIOD
 from guests.core.timing import MARGIN
 from tests.vm.__main__ import run_on_both, wait_for
 from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines
@@ -77,7 +77,7 @@ def lose_node_1(one: Machine, two: Machine, fault: str) -> None:
     wait_for(two, f"systemctl is-active {UNIT}")
     restart = time.monotonic() - began
     print(f"reset after {reset:.1f} s, restart after {restart:.1f} s")
-    assert reset < DEFAULT_PATIENCE + MARGIN < restart
+    assert reset < DEFAULT_GRACE_PERIOD + MARGIN < restart
     wait_counting(two)
     assert int(two.run("head -1 /run/clusterd-guests/100.console")) > 1  # it continues from its disk
 
@@ -88,7 +88,7 @@ def reboot_if_a_guest_cannot_be_killed(one: Machine, two: Machine) -> None:
     one.power_on()
     one.run(f"systemctl is-system-running --wait; {ARM}")
     wait_for(two, "clusterctl guest migrate 100 n1 --online --max-pause 10")
-    assert json.loads(two.run("clusterctl guest status 100 --json"))["grace_period_s"] == DEFAULT_PATIENCE
+    assert json.loads(two.run("clusterctl guest status 100 --json"))["grace_period_s"] == DEFAULT_GRACE_PERIOD
     wait_counting(one)
 
 

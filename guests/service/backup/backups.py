@@ -26,7 +26,7 @@ from guests.service.activity import Aborted, Activity, Answer, Busy, Caller, Ran
 from guests.service.host import Host, as_client_error
 from guests.service.storage import volume_transaction
 from guests.service.storage.disk_copy import copy_volumes, current_keys, measure
-from guests.service.storage.volume_transaction import Draft
+from guests.service.storage.volume_transaction import VolumeTransaction
 
 INTERVAL, RETRY = 20.0, 900.0
 """Seconds between two looks at the schedules, and until a backup that has failed is tried again."""
@@ -103,8 +103,8 @@ async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, sto
     place = (await host.read_storages()).find(storage_name) if name else None
     if place is None or (found := parse_backup(place, name)) is None:
         raise UsageError(f"{backup[:120]!r} is not the name of a backup", "run `clusterctl guest backups`")
-    async with volume_transaction.creating(host, caller, vmid, "it is being restored") as draft:
-        activity, vmid = draft.activity, draft.guest.vmid
+    async with volume_transaction.creating(host, caller, vmid, "it is being restored") as transaction:
+        activity, vmid = transaction.activity, transaction.guest.vmid
         manifest, text = await host.storage_work.run(
             place, activity, "verifying", partial(Archive(host.volumes, place).verify, found)
         )
@@ -115,33 +115,38 @@ async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, sto
             if disk.key not in manifest.files:
                 raise Failed(f"the backup {found} lacks {disk.key}")
             sources[disk.key] = source = replace(found.volume(disk.key), window=disk.window)
-            where, form = _choose_storage(draft, disk, storage), "qcow2" if DISK_KEY.fullmatch(disk.key) else "raw"
-            volumes[disk.key] = await draft.create(where, await measure(host, source), form)
+            where, form = (
+                _choose_storage(transaction, disk, storage),
+                "qcow2" if DISK_KEY.fullmatch(disk.key) else "raw",
+            )
+            volumes[disk.key] = await transaction.create(where, await measure(host, source), form)
         await copy_volumes(host, activity, sources, volumes, None)
-        for disk in [disk for disk in disks if disk.cdrom and disk.volume and not await _has_cd(draft, disk)]:
+        for disk in [disk for disk in disks if disk.cdrom and disk.volume and not await _has_cd(transaction, disk)]:
             keys[disk.key] = "none,media=cdrom"
             await activity.warn(f"{disk.key} is empty, because this node lacks {disk.volume[:120]}")
         others = await tree.read_guests(host.cluster, await tree.read_owners(host.cluster))
         twin = next((one for one in others if editing.list_identities(one.keys) & editing.list_identities(keys)), None)
         if twin is not None:
             await activity.step(f"the VM gets new MAC addresses and a new UUID: VM {twin.vmid} uses the old ones")
-        await draft.commit(format_keys(editing.derive_keys(keys, vmid, volumes, draft.mac_prefix if twin else None)))
+        await transaction.commit(
+            format_keys(editing.derive_keys(keys, vmid, volumes, transaction.mac_prefix if twin else None))
+        )
         await host.announce(activity, f"was restored from {found}")
     return {"id": vmid}
 
 
-def _choose_storage(draft: Draft, disk: Disk, wanted: str | None) -> str:
+def _choose_storage(transaction: VolumeTransaction, disk: Disk, wanted: str | None) -> str:
     try:
-        return draft.storages.find(wanted or disk.volume.partition(":")[0]).name
+        return transaction.storages.find(wanted or disk.volume.partition(":")[0]).name
     except ConfigRefused as error:
         raise ConfigRefused(f"{disk.key}: {error.message}", "choose a storage with --storage") from None
 
 
-async def _has_cd(draft: Draft, disk: Disk) -> bool:
+async def _has_cd(transaction: VolumeTransaction, disk: Disk) -> bool:
     """Return True if a CD image exists. A backup must not give a guest the disk of another one as its CD."""
     with suppress(ClientError, OSError):
-        volume = draft.storages.volume(disk.volume)
-        return not volume.owner and await asyncio.to_thread(draft.host.volumes.exists, volume)
+        volume = transaction.storages.volume(disk.volume)
+        return not volume.owner and await asyncio.to_thread(transaction.host.volumes.exists, volume)
     return False
 
 
@@ -165,7 +170,7 @@ async def follow_plans(host: Host) -> None:
         with suppress(ClientError):
             me, owners = (await tree.require_node(host.cluster))["name"], await tree.read_owners(host.cluster)
             files = (
-                {} if await find_other_manager(host.cluster) else await tree.read_numbered(host.cluster, BACKUP_PLANS)
+                {} if await find_other_manager(host.cluster) else await tree.read_by_vmid(host.cluster, BACKUP_PLANS)
             )
             own = {(vmid, file.text) for vmid, file in files.items() if owners.get(vmid) == me}
             failures = {key: failure for key, failure in failures.items() if key in own}

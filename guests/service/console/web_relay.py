@@ -65,7 +65,7 @@ async def _answer(host: Host, daemon_socket: str, connection: socket.socket) -> 
             attached = {"node": hello.node_name, "run": f"{hello.node_name} {instance.since}"}
             browser = _Browser(host, connection, request, account, attached)
             if request.kind == "screen":
-                await _hand_over(instance, request.vmid, browser)
+                await _transfer(instance, request.vmid, browser)
             else:
                 await console(host, Caller(browser), request.vmid, _BACKLOG)
         except (ClientError, OSError) as error:
@@ -85,7 +85,7 @@ async def _receive_request(connection: socket.socket) -> Request:
         raise UsageError("clusterd-guests does not understand the request", "restart it and clusterd-web") from None
 
 
-async def _hand_over(instance: Instance, vmid: int, browser: _Browser) -> None:
+async def _transfer(instance: Instance, vmid: int, browser: _Browser) -> None:
     """Give the connection to QEMU's VNC server. Raises Conflict if it has none, and Failed if QEMU does not answer."""
     if not await instance.execute("query-vnc-servers"):  # `add_client` would succeed, and then send nothing
         hint = "check that `vga` is neither `none` nor a serial port, then stop and start the VM"

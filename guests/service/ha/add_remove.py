@@ -18,39 +18,40 @@ from clusterd.text import join_names
 from guests.cluster import tree
 from guests.cluster.failover_nodes import find_cached_disks
 from guests.cluster.tree import Change, Guest
-from guests.config.ha_settings import MAX_PATIENCE, Protection, protection_path
+from guests.config.ha_settings import MAX_GRACE_PERIOD, HaSettings, ha_settings_path
 from guests.config.machine import parse_machine
-from guests.core.duties import interim_patience
+from guests.core.duties import interim_grace_period
 from guests.core.majority import LEAST_VOTES, find_quorum_obstacles
 from guests.core.timing import MARGIN
 from guests.fencing import watchdog
 from guests.fencing.fencer import boot_time
 from guests.service.activity import Activity, Answer, Caller
-from guests.service.ha.fencer_control import check_fencing, keep_guard, start_guard
+from guests.service.ha.fencer_control import check_fencing, keep_fencer, start_fencer
 from guests.service.host import Host
 from guests.service.migration.incoming import check_machine
 
 
-async def protect(host: Host, caller: Caller, vmid: int, patience: int, dry_run: bool) -> Answer:
+async def add_to_ha(host: Host, caller: Caller, vmid: int, patience: int, dry_run: bool) -> Answer:
     """Enable the automatic restart of a guest, after checking that another node can restart it safely.
 
-    patience: seconds without a majority after which this node kills the guest.
+    patience: the grace period in seconds. This name is part of the request's format.
     """
-    if not 1 <= patience <= MAX_PATIENCE:
-        raise Conflict(f"the grace period must be 1 to {MAX_PATIENCE} s")
+    grace_period = patience
+    if not 1 <= grace_period <= MAX_GRACE_PERIOD:
+        raise Conflict(f"the grace period must be 1 to {MAX_GRACE_PERIOD} s")
     async with host.occupy(vmid, "it is being added to HA", caller) as activity:
         guest = await host.require_own(vmid)
         awake = await _check_sleepers(host, vmid)
         nodes, copied = await _check_conditions(host, activity, guest)
-        known = (await tree.read_protections(host.cluster)).get(vmid)
-        if not dry_run and not _is_marked(host, vmid, known, patience):
+        known = (await tree.read_ha_guests(host.cluster)).get(vmid)
+        if not dry_run and not _is_marked(host, vmid, known, grace_period):
             try:
-                await _mark(host, guest, patience, awake)
+                await _mark(host, guest, grace_period, awake)
             except Conflict:
                 await _check_sleepers(host, vmid)  # gives the reason if a node has just begun to sleep
                 raise
-            await host.announce(activity, f"was added to HA, with a grace period of {patience} s")
-        return {"patience_s": patience, "restart_after_s": patience + MARGIN, "nodes": nodes, "asks": copied}
+            await host.announce(activity, f"was added to HA, with a grace period of {grace_period} s")
+        return {"patience_s": grace_period, "restart_after_s": grace_period + MARGIN, "nodes": nodes, "asks": copied}
 
 
 async def _check_sleepers(host: Host, vmid: int) -> list[str]:
@@ -83,10 +84,13 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     volumes = (await host.read_storages()).volumes(machine.disks)
     disks = [(disk, volumes[disk.key]) for disk in machine.disks if disk.volume and not disk.cdrom]
     local = [disk.key for disk, volume in disks if not volume.storage.shared]
-    holders, rule = await tree.read_holders(host.cluster, guest.vmid), (await tree.read_rules(host.cluster))[guest.vmid]
+    replica_nodes, rule = (
+        await tree.read_replica_nodes(host.cluster, guest.vmid),
+        (await tree.read_rules(host.cluster))[guest.vmid],
+    )
     obstacles = find_quorum_obstacles(status)
     obstacles += find_cached_disks(machine, volumes)
-    if local and not holders:
+    if local and not replica_nodes:
         obstacles.append(f"{local[0]} is neither on shared storage nor replicated")
     if (instance := host.running(guest.vmid)) and parse_machine(guest.vmid, instance.text).disks != machine.disks:
         obstacles.append("its disks have changed since it was started: shut it down and start it again")
@@ -100,7 +104,7 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
                 warnings.append(
                     f"{node['name']} is itself a VM: if its hypervisor freezes it, an HA guest may run twice"
                 )
-            able += [node["name"]] if not node["local"] and (not local or node["name"] in holders) else []
+            able += [node["name"]] if not node["local"] and (not local or node["name"] in replica_nodes) else []
         except ClientError as error:
             (obstacles if node["local"] else warnings).append(error.message)
     if not able and not obstacles:
@@ -120,7 +124,7 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> tup
     return able, bool(local)
 
 
-async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
+async def check_failover_node(host: Host, _: Caller, guest: Guest) -> Answer:
     """Check that this node could run a protected guest."""
     await check_fencing(host)
     try:
@@ -131,49 +135,49 @@ async def check_standby(host: Host, _: Caller, guest: Guest) -> Answer:
     return {"virtual": not host.paths.in_lab and watchdog.is_virtual()}
 
 
-def _is_marked(host: Host, vmid: int, known: Protection | None, patience: int) -> bool:
+def _is_marked(host: Host, vmid: int, known: HaSettings | None, grace_period: int) -> bool:
     """Return True if a guest's automatic restart is already enabled with the same `patience`."""
     instance = host.running(vmid)
-    if known is None or known.patience != patience:
+    if known is None or known.grace_period != grace_period:
         return False
-    return instance is None or (bool(known.node) and instance.patience == patience)
+    return instance is None or (bool(known.node) and instance.grace_period == grace_period)
 
 
-async def _mark(host: Host, guest: Guest, patience: int, awake: list[str]) -> None:
+async def _mark(host: Host, guest: Guest, grace_period: int, awake: list[str]) -> None:
     """Write a guest's mark, and tell the fencer. awake: the nodes that must not have begun to sleep."""
-    instance, path = host.running(guest.vmid), protection_path(guest.vmid)
-    before = instance.patience if instance else 0
+    instance, path = host.running(guest.vmid), ha_settings_path(guest.vmid)
+    before = instance.grace_period if instance else 0
     if instance is not None:
-        await start_guard(host)
+        await start_fencer(host)
     node = (await tree.require_node(host.cluster))["id"] if instance else 0
     change = tree.touch(guest)  # makes pending takeovers with the old patience fail
     change.conditions |= {sleep_path(name): 0 for name in awake}
-    change.write(path, await tree.read_file(host.cluster, path), Protection(patience, node).text)
+    change.write(path, await tree.read_file(host.cluster, path), HaSettings(grace_period, node).text)
     if instance is None:
         await change.commit(host.cluster)
         return
     instance.set_relaxed(min(instance.relaxed_until, boot_time()))  # this write removes the mark of planned work
-    instance.set_patience(interim_patience(before, patience))
+    instance.set_grace_period(interim_grace_period(before, grace_period))
     try:
-        await keep_guard(host)
+        await keep_fencer(host)
         await change.commit(host.cluster)
     except ClientError as error:
         if not isinstance(error, OutcomeUnknown):
-            instance.set_patience(before)
+            instance.set_grace_period(before)
         raise
-    instance.set_patience(patience)
+    instance.set_grace_period(grace_period)
 
 
-async def unprotect(host: Host, caller: Caller, vmid: int) -> Answer:
+async def remove_from_ha(host: Host, caller: Caller, vmid: int) -> Answer:
     """Disable the automatic restart of a guest."""
     async with host.occupy(vmid, "it is being removed from HA", caller) as activity:
-        guest, path = await host.require_own(vmid), protection_path(vmid)
+        guest, path = await host.require_own(vmid), ha_settings_path(vmid)
         mark = await tree.read_file(host.cluster, path)
         change = tree.touch(guest) if mark.revision else Change()
         change.write(path, mark, "")
         await change.commit(host.cluster)
         if (instance := host.running(vmid)) is not None:
-            instance.set_patience(0)
+            instance.set_grace_period(0)
         if mark.revision:
             await host.announce(activity, "was removed from HA")
         return {"changed": bool(mark.revision)}

@@ -30,7 +30,7 @@ async def check_fencing(host: Host) -> None:
         raise Failed(f"{(await host.cluster.connect()).node_name} cannot run HA guests: {obstacle}")
 
 
-async def start_guard(host: Host) -> None:
+async def start_fencer(host: Host) -> None:
     """Start the fencing process unless it is running. Raises ClientError if this node may not run protected guests."""
     hint = "to start it anyway, first turn its HA off with `clusterctl ha remove`"
     status = await host.cluster.status()
@@ -39,36 +39,36 @@ async def start_guard(host: Host) -> None:
     if obstacles := find_quorum_obstacles(status):
         raise Conflict(f"an HA guest cannot start: {'; '.join(obstacles)}", hint)
     await check_fencing(host)
-    await keep_guard(host)
+    await keep_fencer(host)
 
 
-async def keep_guard(host: Host) -> None:
+async def keep_fencer(host: Host) -> None:
     """Restart the fencing process in case it exited while a QEMU process was starting.
 
     When the fencing process exits, all protected guests are killed. A QEMU process that did not exist yet would be
     missed, and would then run without fencing.
     """
     if host.paths.in_lab:
-        await asyncio.to_thread(_keep_lab_guard, host.paths, host.cluster.path)
+        await asyncio.to_thread(_keep_lab_fencer, host.paths, host.cluster.path)
     else:
         await asyncio.to_thread(run_program, "systemctl", "start", fencer.UNIT)
 
 
-async def renew_guard(host: Host) -> None:
+async def renew_fencer(host: Host) -> None:
     """Replace a running guard, once in this service's life, so that both have the same version. Raises Failed."""
-    async with host.renewing_guard:
-        if host.has_new_guard:
+    async with host.renewing_fencer:
+        if host.has_new_fencer:
             return
         if host.paths.in_lab:
-            await asyncio.to_thread(_keep_lab_guard, host.paths, host.cluster.path, renew=True)
+            await asyncio.to_thread(_keep_lab_fencer, host.paths, host.cluster.path, renew=True)
         elif host.launcher.uses_systemd:
             state = await asyncio.to_thread(run_program, "systemctl", "show", "-P", "ActiveState", fencer.UNIT)
             if state.strip() == "active":
                 await asyncio.to_thread(run_program, "systemctl", "reload", fencer.UNIT)
-        host.has_new_guard = True
+        host.has_new_fencer = True
 
 
-def _keep_lab_guard(paths: HostPaths, daemon: str, renew: bool = False) -> None:
+def _keep_lab_fencer(paths: HostPaths, daemon: str, renew: bool = False) -> None:
     """Start a lab node's fencing process unless it is running. Like systemd, wait until it reports that it is ready.
 
     daemon: the path of the node's daemon socket.

@@ -30,14 +30,14 @@ async def clone(
         guest, instance = await host.require_own(vmid), host.running(vmid)
         keys = current_keys(guest, instance)
         may_link = is_set(keys, "template") and not (full or storage or instance)
-        is_replicated = bool(await tree.read_holders(host.cluster, vmid))
+        is_replicated = bool(await tree.read_replica_nodes(host.cluster, vmid))
         keys = {key: value for key, value in keys.items() if key not in ("template", "protection")}
         parse_machine(vmid, format_keys(keys))
-        async with volume_transaction.creating(host, caller, new, f"it is being cloned from VM {vmid}") as draft:
-            new = draft.guest.vmid
+        async with volume_transaction.creating(host, caller, new, f"it is being cloned from VM {vmid}") as transaction:
+            new = transaction.guest.vmid
             keys["name"] = name or f"{keys.get('name', 'vm')[:100]}-{new}"
             disks = parse_machine(new, format_keys(keys), doing="create").disks
-            sources, volumes = draft.storages.volumes(one for one in disks if not one.cdrom), {}
+            sources, volumes = transaction.storages.volumes(one for one in disks if not one.cdrom), {}
             copied = dict(sources)
             for key, source in sources.items():
                 is_disk, kind = bool(DISK_KEY.fullmatch(key)), source.storage.kind
@@ -46,12 +46,12 @@ async def clone(
                 )
                 is_linked = is_linked and (source.storage.shared or not is_replicated)
                 form, size = "qcow2" if is_disk else "raw", await measure(host, source)
-                volumes[key] = await draft.create(
+                volumes[key] = await transaction.create(
                     storage or source.storage.name, size, form, source if is_linked else None
                 )
                 if is_linked:
                     del copied[key]
             await copy_volumes(host, activity, copied, {key: volumes[key] for key in copied}, instance)
-            await draft.commit(format_keys(editing.derive_keys(keys, new, volumes, draft.mac_prefix)))
-            await host.announce(draft.activity, f"was cloned from VM {vmid}")
+            await transaction.commit(format_keys(editing.derive_keys(keys, new, volumes, transaction.mac_prefix)))
+            await host.announce(transaction.activity, f"was cloned from VM {vmid}")
         return {"id": new, "linked": [key for key in volumes if key not in copied]}

@@ -66,12 +66,12 @@ async def _make_list(host: Host) -> dict[int, Guest]:
     guests = {guest.vmid: guest for guest in await tree.read_guests(host.cluster, owners)}
     if read_boot_list(host.paths) is not None:
         return guests
-    protections, own = (
-        await tree.read_protections(host.cluster),
+    ha_guests, own = (
+        await tree.read_ha_guests(host.cluster),
         await tree.read_file(host.cluster, node_config_path(me)),
     )
     held = await tree.read_held(host.cluster)
-    wanted = choose_guests((guest for vmid, guest in guests.items() if vmid not in held), protections)
+    wanted = choose_guests((guest for vmid, guest in guests.items() if vmid not in held), ha_guests)
     write_boot_list(host.paths, [guest.vmid for guest in wanted])
     host.log.info(f"boot: got quorum; guests to start: {', '.join(str(one.vmid) for one in wanted) or 'none'}")
     with suppress(ValueError):

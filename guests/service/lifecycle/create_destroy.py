@@ -30,12 +30,12 @@ async def define(
 
     vmid: the guest's number, or None to use the next free number.
     """
-    async with volume_transaction.creating(host, caller, vmid, "it is being created") as draft:
+    async with volume_transaction.creating(host, caller, vmid, "it is being created") as transaction:
         await apply_settings(
-            draft, "", {"smbios1": f"uuid={uuid.uuid4()}", "vmgenid": "1", **settings}, files, "create"
+            transaction, "", {"smbios1": f"uuid={uuid.uuid4()}", "vmgenid": "1", **settings}, files, "create"
         )
-        await host.announce(draft.activity, f"was created on {draft.guest.node}")
-    return {"id": draft.guest.vmid}
+        await host.announce(transaction.activity, f"was created on {transaction.guest.node}")
+    return {"id": transaction.guest.vmid}
 
 
 async def destroy(host: Host, caller: Caller, vmid: int, revision: int) -> Answer:

@@ -10,7 +10,7 @@ from guests.cluster import tree
 from guests.cluster.failover_nodes import find_cached_disks
 from guests.cluster.tree import Change, Guest
 from guests.config.guest_file import is_set
-from guests.config.ha_settings import Protection, parse_protection, protection_path
+from guests.config.ha_settings import HaSettings, ha_settings_path, parse_ha_settings
 from guests.config.machine import parse_machine
 from guests.qemu.agent import request_shutdown
 from guests.qemu.instance import Instance
@@ -18,7 +18,7 @@ from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import remove_record
 from guests.qemu.starter import BUTTON_INTERVAL
 from guests.service.activity import Activity, Answer, Caller, Rank
-from guests.service.ha.fencer_control import keep_guard, start_guard
+from guests.service.ha.fencer_control import keep_fencer, start_fencer
 from guests.service.host import Host, require_memory
 from guests.service.lifecycle import boot_list
 from guests.service.storage.linked_clones import require_no_clones
@@ -54,13 +54,13 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
     volumes = (await host.read_storages()).volumes(machine.disks)
     await tree.require_allowed(host.cluster, guest.vmid, await tree.require_node(host.cluster))
     await require_no_clones(host, guest, "started")
-    patience = await _claim(host, guest, find_cached_disks(machine, volumes))
+    grace_period = await _claim(host, guest, find_cached_disks(machine, volumes))
     await asyncio.to_thread(remove_record, host.paths.record(guest.vmid, "unchanged"))
-    instance = await host.launcher.launch_guest(machine, guest.text, volumes, incoming=False, patience=patience)
+    instance = await host.launcher.launch_guest(machine, guest.text, volumes, incoming=False, grace_period=grace_period)
     host.instances[guest.vmid] = instance
     try:
-        if patience:
-            await keep_guard(host)
+        if grace_period:
+            await keep_fencer(host)
         await host.require_own(guest.vmid)  # this node may have been cut off while QEMU started
         await instance.resume()
     except BaseException:
@@ -80,15 +80,17 @@ async def _claim(host: Host, guest: Guest, obstacles: list[str]) -> int:
 
     obstacles: the reasons why the guest cannot run safely as a protected guest. They are ignored if it is unprotected.
     """
-    change, path = tree.touch(guest), protection_path(guest.vmid)
+    change, path = tree.touch(guest), ha_settings_path(guest.vmid)
     mark = await tree.read_file(host.cluster, path)
-    if protection := parse_protection(mark.text):
+    if ha_settings := parse_ha_settings(mark.text):
         if obstacles:
             raise ConfigRefused(f"VM {guest.vmid} is an HA guest, so {'; '.join(obstacles)}")
-        await start_guard(host)
-        change.write(path, mark, Protection(protection.patience, (await tree.require_node(host.cluster))["id"]).text)
+        await start_fencer(host)
+        change.write(
+            path, mark, HaSettings(ha_settings.grace_period, (await tree.require_node(host.cluster))["id"]).text
+        )
     await change.commit(host.cluster)
-    return protection.patience if protection else 0
+    return ha_settings.grace_period if ha_settings else 0
 
 
 async def _resume(host: Host, activity: Activity, guest: Guest, instance: Instance) -> bool:
@@ -168,13 +170,13 @@ async def stay_stopped(host: Host, activity: Activity) -> None:
     host.instances.pop(activity.vmid, None)
     host.shutting_down.discard(activity.vmid)
     host.set_trouble(activity.vmid, "run", None)
-    path = protection_path(activity.vmid)
+    path = ha_settings_path(activity.vmid)
     try:
         mark = await tree.read_file(host.cluster, path)
-        protection = parse_protection(mark.text)
-        if protection and protection.node == (await tree.require_node(host.cluster))["id"]:
+        ha_settings = parse_ha_settings(mark.text)
+        if ha_settings and ha_settings.node == (await tree.require_node(host.cluster))["id"]:
             change = Change()
-            change.write(path, mark, Protection(protection.patience, 0).text)
+            change.write(path, mark, HaSettings(ha_settings.grace_period, 0).text)
             await change.commit(host.cluster)
     except ClientError as error:
         await activity.warn(f"if the VM is an HA guest, it will be started again: {error.message}")

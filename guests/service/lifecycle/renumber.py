@@ -58,7 +58,7 @@ async def _claim(host: Host, guest: Guest, new: int, storages: Storages) -> None
     if host.running(vmid):
         raise Conflict(f"VM {vmid} is running", f"first run `clusterctl guest shutdown {vmid}`")
     await require_no_clones(host, guest, "renumbered")
-    if new in await vmids.used_numbers(cluster):
+    if new in await vmids.used_vmids(cluster):
         raise Conflict(f"container {new} already exists", "run `clusterctl guest next-id` to get a free ID")
     marks = {place(vmid): place(new) for place in (*tree.MARKS, firewall_path)}
     files = await tree.read_files(cluster, [REPLICATION_JOBS, *marks, *marks.values()])

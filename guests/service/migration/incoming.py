@@ -19,7 +19,7 @@ from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
 from guests.cluster import tree
 from guests.cluster.calls import Call
 from guests.cluster.tree import Change, Guest
-from guests.config.ha_settings import parse_protection, protection_path
+from guests.config.ha_settings import ha_settings_path, parse_ha_settings
 from guests.config.machine import LEVEL, Machine, parse_machine
 from guests.config.storage import Storages, Volume
 from guests.config.syntax import require_match
@@ -29,14 +29,14 @@ from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import read_record, remove_record, write_record
 from guests.qemu.tap import check_bridge
 from guests.service.activity import Activity, Answer, Caller
-from guests.service.ha.fencer_control import check_fencing, keep_guard, start_guard
+from guests.service.ha.fencer_control import check_fencing, keep_fencer, start_fencer
 from guests.service.host import Host, as_client_error, require_memory
 from guests.service.migration import memory_transfer
 from guests.service.storage.disk_copy import copy_volumes
 from guests.service.transfer import connections
 from guests.service.transfer.dirty_bitmaps import start_tracking
 from guests.service.transfer.disk_transfer import clean_up, export_disks
-from guests.service.transfer.offer import Offer, Processor, processor_vendor
+from guests.service.transfer.offer import HostHardware, Offer, cpu_vendor
 
 KIND = "arrival"
 
@@ -47,15 +47,15 @@ class Arrival(NamedTuple):
     node:        the guest's previous owner.
     revision:    the revision that the guest's configuration file must still have for the move to succeed.
     created:     the volumes that are created for the guest on this node.
-    is_takeover: True if the previous owner is offline, and therefore cannot try to keep the guest.
-    uses_copy:   True if this node's copy of the guest's disks replaces the originals on success.
+    is_recovery: True if the previous owner is offline, and therefore cannot try to keep the guest.
+    uses_replica:   True if this node's copy of the guest's disks replaces the originals on success.
     """
 
     node: str
     revision: int
     created: list[str]
-    is_takeover: bool = False
-    uses_copy: bool = False
+    is_recovery: bool = False
+    uses_replica: bool = False
 
     def save(self, host: Host, vmid: int) -> None:
         """Write this record to disk. This call blocks.
@@ -66,12 +66,12 @@ class Arrival(NamedTuple):
         write_record(host.paths.record(vmid, KIND), self, durable=True)
 
 
-async def check_arrival(host: Host, _: Caller, offer: Offer, processor: Processor | None) -> Answer:
+async def check_arrival(host: Host, _: Caller, offer: Offer, processor: HostHardware | None) -> Answer:
     """Check that a guest can migrate to this node, and return the address at which it would be received."""
     return {"address": (await _check(host, offer, processor)).address, "level": LEVEL}
 
 
-async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor | None, generation: str) -> Answer:
+async def arrive(host: Host, caller: Caller, offer: Offer, processor: HostHardware | None, generation: str) -> Answer:
     """Receive a guest that is migrating to this node.
 
     processor:  the machine type and CPU vendor of the running guest, or None if the guest is stopped.
@@ -82,7 +82,9 @@ async def arrive(host: Host, caller: Caller, offer: Offer, processor: Processor 
     what = f"it is migrating from {guest.node}"
     async with host.occupy(guest.vmid, what, caller, state="arriving", peer=guest.node) as activity:
         await require_cleaned_up(host, guest.vmid)
-        await _Reception(host, activity, caller.call, offer, await _check(host, offer, processor)).run(generation)
+        await _IncomingMigration(host, activity, caller.call, offer, await _check(host, offer, processor)).run(
+            generation
+        )
     return {}
 
 
@@ -97,7 +99,7 @@ class _Checked(NamedTuple):
     local: dict[str, Volume]
     address: str
     online: bool
-    patience: int
+    grace_period: int
 
 
 async def require_cleaned_up(host: Host, vmid: int) -> None:
@@ -113,8 +115,8 @@ def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
     Raises ClientError if anything is missing. This call blocks.
     """
     check_hardware(machine)
-    for card in machine.cards:
-        check_bridge(card)
+    for nic in machine.nics:
+        check_bridge(nic)
     local = storages.local_volumes(machine.disks)
     for key, volume in storages.volumes(machine.disks).items():
         host.volumes.check_storage(volume.storage)
@@ -122,19 +124,19 @@ def check_machine(host: Host, machine: Machine, storages: Storages) -> None:
             raise Failed(f"{key}: the volume {volume} does not exist", f"expected at {host.volumes.path(volume)}")
 
 
-async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Checked:
+async def _check(host: Host, offer: Offer, processor: HostHardware | None) -> _Checked:
     guest, me = offer.guest, await tree.require_node(host.cluster)
     await tree.catch_up(host.cluster)
     await tree.require_target(host.cluster, me["name"])
     await tree.require_allowed(host.cluster, guest.vmid, me)
     storages, machine = await host.read_storages(), parse_machine(guest.vmid, guest.text)
-    protection = parse_protection((await tree.read_file(host.cluster, protection_path(guest.vmid))).text)
+    ha_settings = parse_ha_settings((await tree.read_file(host.cluster, ha_settings_path(guest.vmid))).text)
     try:
         if processor is not None:
             chipset = require_match(r"[\w.-]+", processor.chipset)
             machine = replace(machine, chipset=chipset, level=min(processor.level, LEVEL))
-            if machine.kvm and processor.vendor != processor_vendor():
-                text = f"its CPU vendor is {processor_vendor()}, but that of {guest.node} is {processor.vendor}"
+            if machine.kvm and processor.vendor != cpu_vendor():
+                text = f"its CPU vendor is {cpu_vendor()}, but that of {guest.node} is {processor.vendor}"
                 raise ConfigRefused(text, "shut the VM down, then migrate it")
             require_memory(machine)
         await asyncio.to_thread(check_machine, host, machine, storages)
@@ -150,14 +152,14 @@ async def _check(host: Host, offer: Offer, processor: Processor | None) -> _Chec
                 )
     except ClientError as error:
         raise type(error)(f"{me['name']} cannot run VM {guest.vmid}: {error.message}", error.hint) from None
-    if protection:
+    if ha_settings:
         await check_fencing(host)
     address = await connections.own_address(host, me, offer.route.network)
-    patience = protection.patience if protection and processor else 0
-    return _Checked(machine, storages, local, address, processor is not None, patience)
+    grace_period = ha_settings.grace_period if ha_settings and processor else 0
+    return _Checked(machine, storages, local, address, processor is not None, grace_period)
 
 
-class _Reception:
+class _IncomingMigration:
     """Receives one migrating guest that has passed this node's checks."""
 
     def __init__(self, host: Host, activity: Activity, source: Call, offer: Offer, checked: _Checked) -> None:
@@ -167,7 +169,7 @@ class _Reception:
 
     async def run(self, generation: str) -> None:
         host, guest, checked = self._host, self._offer.guest, self._checked
-        warnings = [await asyncio.to_thread(host.copies.make_room, volume) for volume in checked.local.values()]
+        warnings = [await asyncio.to_thread(host.replicas.move_aside, volume) for volume in checked.local.values()]
         record = Arrival(guest.node, guest.revision, list(map(str, checked.local.values())))
         await asyncio.to_thread(record.save, host, self._vmid)
         try:
@@ -222,26 +224,26 @@ class _Reception:
         host, local, sizes = self._host, self._checked.local, self._offer.sizes
         for key, volume in local.items():
             await asyncio.to_thread(host.volumes.create, volume, sizes[key])
-        copy, wanted = host.copies.get(self._vmid), {str(volume): sizes[key] for key, volume in local.items()}
-        if copy is None or copy.step or copy.generation not in self._offer.known or copy.sizes != wanted:
+        replica, wanted = host.replicas.get(self._vmid), {str(volume): sizes[key] for key, volume in local.items()}
+        if replica is None or replica.step or replica.generation not in self._offer.known or replica.sizes != wanted:
             return ""
         sources = {key: volume.variant("copy") for key, volume in local.items()}
-        if not all([await asyncio.to_thread(host.copies.can_merge, volume) for volume in local.values()]):
+        if not all([await asyncio.to_thread(host.replicas.can_merge, volume) for volume in local.values()]):
             return ""
         await copy_volumes(host, self._activity, sources, local, None)
-        return copy.generation
+        return replica.generation
 
     async def _launch(self) -> Instance | None:
         host, checked = self._host, self._checked
         if checked.online:
-            if checked.patience:
-                await start_guard(host)
+            if checked.grace_period:
+                await start_fencer(host)
             volumes = checked.storages.volumes(checked.machine.disks)
             self._instance = host.instances[self._vmid] = await host.launcher.launch_guest(
-                checked.machine, self._offer.guest.text, volumes, incoming=True, patience=checked.patience
+                checked.machine, self._offer.guest.text, volumes, incoming=True, grace_period=checked.grace_period
             )
-            if checked.patience:
-                await keep_guard(host)
+            if checked.grace_period:
+                await keep_fencer(host)
         elif checked.local:
             images = {key: partial(host.volumes.open, volume, direct=False) for key, volume in checked.local.items()}
             self._instance = await host.launcher.launch_disks(self._vmid, images)
@@ -286,7 +288,7 @@ class _Reception:
         try:
             if instance is not None:
                 await clean_up(instance)
-            await asyncio.to_thread(self._host.copies.remove, self._vmid, self._checked.storages)
+            await asyncio.to_thread(self._host.replicas.remove, self._vmid, self._checked.storages)
         except (ClientError, OSError) as error:
             self._host.note(self._vmid, f"cleaning up after its migration failed: {as_client_error(error).message}")
 
@@ -336,13 +338,13 @@ async def finish_arrival(host: Host, activity: Activity) -> None:
     if status == "paused":  # QEMU has received all data
         is_own = await commit(host, activity, guest, instance)
     else:
-        is_own = await tree.void(host.cluster, guest, activity.on_doubt, contested=not record.is_takeover)
+        is_own = await tree.void(host.cluster, guest, activity.on_doubt, contested=not record.is_recovery)
     if not is_own:
         await abandon(host, vmid, instance, record)
         host.note(vmid, f"an interrupted migration from {record.node} was rolled back")
         return
-    if record.uses_copy:
-        await asyncio.to_thread(host.copies.promote, vmid, await host.read_storages())
+    if record.uses_replica:
+        await asyncio.to_thread(host.replicas.promote, vmid, await host.read_storages())
     if instance is not None and status == "inmigrate":  # the file was moved by hand
         await instance.kill()
     elif instance is not None and status:

@@ -40,13 +40,13 @@ from guests.service.activity import Activity, Answer, Caller
 from guests.service.host import Host, as_client_error
 from guests.service.lifecycle import boot_list
 from guests.service.migration import memory_transfer
-from guests.service.replication.replica_store import Copy
+from guests.service.replication.replica_store import Replica
 from guests.service.storage.linked_clones import require_no_clones
 from guests.service.transfer import connections, incremental
 from guests.service.transfer.connections import CONNECTION_TIMEOUT, KEY_BYTES
 from guests.service.transfer.dirty_bitmaps import bitmap_name, new_generation, read_changes, tracked_keys
 from guests.service.transfer.disk_transfer import Sender, clean_up, read_sizes
-from guests.service.transfer.offer import Offer, Processor, processor_vendor
+from guests.service.transfer.offer import HostHardware, Offer, cpu_vendor
 from guests.service.transfer.raw_disk_stamps import track_unchanged
 
 if TYPE_CHECKING:
@@ -98,14 +98,14 @@ async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Migr
     if wishes.dry_run:
         plan = await _plan(host, vmid, node, wishes)
         offer = Offer(plan.guest, plan.route, plan.address, dict.fromkeys(plan.local, 0), b"", plan.identities)
-        processor = await _read_processor(host.running(vmid))
+        processor = await _read_hardware(host.running(vmid))
         answer = await host.exchange.ask(plan.target, "check-arrival", offer=asdict(offer), processor=processor)
         _require_level(plan, host.running(vmid), answer)
         return _describe(plan, processor is not None, answer["address"], None)
     async with host.occupy(vmid, f"it is migrating to {node}", caller, state="moving", peer=node) as activity:
         plan = await _plan(host, vmid, node, wishes)
         try:
-            return await _Departure(host, activity, plan, wishes.max_pause).run()
+            return await _OutgoingMigration(host, activity, plan, wishes.max_pause).run()
         except (ClientError, OSError) as error:
             host.note(vmid, f"the migration to {node} failed: {as_client_error(error).message}")
             raise
@@ -206,11 +206,11 @@ async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) 
         await instance.quit()
 
 
-async def _read_processor(instance: Instance | None) -> dict[str, object] | None:
+async def _read_hardware(instance: Instance | None) -> dict[str, object] | None:
     if instance is None:
         return None
     chipset = await instance.execute("qom-get", {"path": "/machine", "property": "type"})
-    return asdict(Processor(chipset.removesuffix("-machine"), processor_vendor(), instance.level))
+    return asdict(HostHardware(chipset.removesuffix("-machine"), cpu_vendor(), instance.level))
 
 
 def _require_level(plan: _Plan, instance: Instance | None, answer: Mapping[str, Any]) -> None:
@@ -233,7 +233,7 @@ def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> A
     }
 
 
-class _Departure:
+class _OutgoingMigration:
     """Migrates one guest to another node, after the source node's checks have passed."""
 
     def __init__(self, host: Host, activity: Activity, plan: _Plan, max_pause: float) -> None:
@@ -251,11 +251,11 @@ class _Departure:
         failure: ClientError | OSError = Failed(f"{plan.target['name']} did not take over the VM")
         try:
             if self._guest is None and not plan.local:
-                await self._hand_over(None, [])
+                await self._transfer(None, [])
             else:
                 with connections.reserve(plan.address, len(plan.local) + (self._guest is not None)) as reserved:
                     async with open_disks(host, plan.machine, plan.local) as instance:
-                        await self._hand_over(instance, reserved)
+                        await self._transfer(instance, reserved)
         except (ClientError, OSError) as error:
             failure = error
         if not self._confirmed and (not self._released or await tree.void(host.cluster, plan.guest, activity.on_doubt)):
@@ -265,7 +265,7 @@ class _Departure:
         await self._leave()
         return _describe(plan, self._guest is not None, self._address, self._pause)
 
-    async def _hand_over(self, instance: Instance | None, reserved: list[socket.socket]) -> None:
+    async def _transfer(self, instance: Instance | None, reserved: list[socket.socket]) -> None:
         """Copy the guest to the target node, and wait until the target confirms that it owns the guest.
 
         instance: the QEMU process to copy from, or None if there is nothing to copy.
@@ -280,7 +280,7 @@ class _Departure:
         offer = asdict(
             Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities, ports, known)
         )
-        processor, call = await _read_processor(self._guest), self._host.exchange.call
+        processor, call = await _read_hardware(self._guest), self._host.exchange.call
         async with call(plan.target, "arrive", offer=offer, processor=processor, generation=plan.generation) as target:
             ready = await self._wait_until_ready(target)
             if instance is None:
@@ -411,8 +411,8 @@ class _Departure:
         remove_record(host.paths.record(plan.guest.vmid, "unchanged"))
         if plan.generation:
             sizes = {str(volume): self._sizes[key] for key, volume in plan.local.items()}
-            copy = Copy(plan.generation, int(time.time()), plan.machine.smbios.get("uuid", ""), sizes)
-            host.copies.demote(plan.guest.vmid, copy, plan.storages)
+            replica = Replica(plan.generation, int(time.time()), plan.machine.smbios.get("uuid", ""), sizes)
+            host.replicas.demote(plan.guest.vmid, replica, plan.storages)
         else:
             for volume in plan.local.values():
                 host.volumes.remove(volume)

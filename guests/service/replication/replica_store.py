@@ -24,7 +24,7 @@ from guests.qemu.volumes import Volumes
 _KIND = "copy"
 
 
-class Copy(NamedTuple):
+class Replica(NamedTuple):
     """The on-disk record of this node's copy of a guest's disks.
 
     generation: a random id for this version of the copy. The source node tracks later changes under this id.
@@ -41,7 +41,7 @@ class Copy(NamedTuple):
     step: Literal["replace", "merge", ""] = ""
 
 
-class Copies:
+class ReplicaStore:
     """Manages this host's copies of other nodes' guest disks. Any method may raise ClientError or OSError."""
 
     def __init__(self, paths: HostPaths, volumes: Volumes) -> None:
@@ -49,39 +49,39 @@ class Copies:
         self._volumes = volumes
         self._launcher = Launcher(paths, volumes, lambda: None)
         records = {vmid: read_record(paths.record(vmid, _KIND)) for vmid in paths.recorded(_KIND)}
-        self._copies = {vmid: Copy(*record) for vmid, record in records.items() if record}
+        self._replicas = {vmid: Replica(*record) for vmid, record in records.items() if record}
 
-    def get(self, vmid: int) -> Copy | None:
-        return self._copies.get(vmid)
+    def get(self, vmid: int) -> Replica | None:
+        return self._replicas.get(vmid)
 
     def times(self) -> dict[int, int]:
-        return {vmid: copy.time for vmid, copy in self._copies.copy().items()}
+        return {vmid: replica.time for vmid, replica in self._replicas.copy().items()}
 
-    def install(self, vmid: int, copy: Copy, storages: Storages) -> None:
+    def install(self, vmid: int, replica: Replica, storages: Storages) -> None:
         """Apply the received data to this node's copy of a guest's disks.
 
         Also remove the copies of disks that the guest no longer has.
         """
-        old = self._copies.get(vmid)
-        self._save(vmid, copy)
+        old = self._replicas.get(vmid)
+        self._save(vmid, replica)
         self.finish(vmid, storages)
-        for name in old.sizes.keys() - copy.sizes.keys() if old else ():
+        for name in old.sizes.keys() - replica.sizes.keys() if old else ():
             self._volumes.remove(storages.volume(name).variant("copy"))
 
     def finish(self, vmid: int, storages: Storages) -> None:
         """Complete a pending update of this node's copy of a guest's disks, if there is one."""
-        copy = self._copies.get(vmid)
-        if copy is None or not copy.step:
+        replica = self._replicas.get(vmid)
+        if replica is None or not replica.step:
             return
-        for volume in map(storages.volume, copy.sizes):
-            if copy.step == "merge":
+        for volume in map(storages.volume, replica.sizes):
+            if replica.step == "merge":
                 self._merge(vmid, volume)
             elif self._volumes.exists(volume.variant("new")):
                 self._volumes.remove(volume.variant("copy"))
                 self._volumes.rename(volume.variant("new"), volume.variant("copy"))
             else:
                 self._volumes.activate(volume.variant("copy"))  # fails if the storage is not available yet
-        self._save(vmid, copy._replace(step=""))
+        self._save(vmid, replica._replace(step=""))
 
     def discard_new(self, vmid: int, volumes: Iterable[Volume], storages: Storages) -> None:
         """Remove the temporary volumes that an incomplete update of a guest's disk copy has left behind."""
@@ -90,13 +90,13 @@ class Copies:
             self._volumes.remove(self._volumes.scratch(volume, "delta"))
             self._volumes.remove(volume.variant("new"))
 
-    def demote(self, vmid: int, copy: Copy, storages: Storages) -> None:
+    def demote(self, vmid: int, replica: Replica, storages: Storages) -> None:
         """Keep a guest's old disks as this node's copy, after the guest has migrated to another node."""
-        volumes = [storages.volume(name) for name in copy.sizes]
+        volumes = [storages.volume(name) for name in replica.sizes]
         self.discard_new(vmid, volumes, storages)
         for volume in volumes:
             self._volumes.rename(volume, volume.variant("new"))
-        self.install(vmid, copy._replace(step="replace"), storages)
+        self.install(vmid, replica._replace(step="replace"), storages)
 
     def promote(self, vmid: int, storages: Storages) -> None:
         """Turn this node's copy of a guest's disks into the disks that the guest uses.
@@ -104,7 +104,7 @@ class Copies:
         It is safe to repeat this after a crash.
         """
         self.finish(vmid, storages)
-        for volume in map(storages.volume, self._copies[vmid].sizes if vmid in self._copies else ()):
+        for volume in map(storages.volume, self._replicas[vmid].sizes if vmid in self._replicas else ()):
             if self._volumes.exists(volume.variant("copy")):
                 self._volumes.rename(volume.variant("copy"), volume)
             self._volumes.activate(volume)
@@ -112,14 +112,14 @@ class Copies:
 
     def remove(self, vmid: int, storages: Storages) -> None:
         """Remove this node's copy of a guest's disks, if there is one."""
-        if (copy := self._copies.get(vmid)) is not None:
-            volumes = [storages.volume(name) for name in copy.sizes]
+        if (replica := self._replicas.get(vmid)) is not None:
+            volumes = [storages.volume(name) for name in replica.sizes]
             self._forget(vmid)  # first, so that no incomplete copy is ever used
             self.discard_new(vmid, volumes, storages)
             for volume in volumes:
                 self._volumes.remove(volume.variant("copy"))
 
-    def make_room(self, volume: Volume) -> str:
+    def move_aside(self, volume: Volume) -> str:
         """Rename a volume left over from when the guest was last on this node, and return a warning about it.
 
         Return "" if there is no such volume. It is not overwritten, because it may contain data that no other node has.
@@ -132,29 +132,29 @@ class Copies:
 
     def can_merge(self, volume: Volume) -> bool:
         """Return True if a volume's copy can be updated with changed blocks, and False if it needs a full transfer."""
-        copy = volume.variant("copy")
-        if not self._volumes.exists(copy):
+        replica = volume.variant("copy")
+        if not self._volumes.exists(replica):
             return False
-        with self._volumes.pin(copy) as pinned:
+        with self._volumes.pin(replica) as pinned:
             return volume.storage.kind != "dir" or is_private(pinned)
 
     def _merge(self, vmid: int, volume: Volume) -> None:
-        copy, delta = volume.variant("copy"), self._volumes.scratch(volume, "delta")
-        self._volumes.activate(copy)  # first: if the storage is missing, the delta only seems to be gone
+        replica, delta = volume.variant("copy"), self._volumes.scratch(volume, "delta")
+        self._volumes.activate(replica)  # first: if the storage is missing, the delta only seems to be gone
         if not self._volumes.exists(delta):
             return
         is_device = volume.storage.kind != "dir"
-        with self._volumes.pin(copy) as base_path, self._volumes.pin(delta) as delta_path:
+        with self._volumes.pin(replica) as base_path, self._volumes.pin(delta) as delta_path:
             if not is_device and not (is_private(base_path) and is_private(delta_path)):
-                text = f"another user or host can change {self._volumes.path(copy)} or its changed blocks"
+                text = f"another user or host can change {self._volumes.path(replica)} or its changed blocks"
                 raise ConfigRefused(text, "make them writable only by root, with chown and chmod")
             merge_image(self._launcher, f"{vmid}-merge", delta_path, ImageFile(base_path, volume.format))
         self._volumes.remove(delta)
 
-    def _save(self, vmid: int, copy: Copy) -> None:
-        write_record(self._paths.record(vmid, _KIND), copy, durable=True)
-        self._copies[vmid] = copy
+    def _save(self, vmid: int, replica: Replica) -> None:
+        write_record(self._paths.record(vmid, _KIND), replica, durable=True)
+        self._replicas[vmid] = replica
 
     def _forget(self, vmid: int) -> None:
         remove_record(self._paths.record(vmid, _KIND))
-        self._copies.pop(vmid, None)
+        self._replicas.pop(vmid, None)

@@ -28,7 +28,7 @@ from guests.qemu.volumes import Image
 from guests.service.activity import Activity, Answer, Caller, Rank
 from guests.service.host import Host
 from guests.service.migration.outgoing import open_disks, read_local_disks
-from guests.service.replication.replica_store import Copy
+from guests.service.replication.replica_store import Replica
 from guests.service.storage.linked_clones import require_no_clones
 from guests.service.transfer import connections, dirty_bitmaps
 from guests.service.transfer.disk_transfer import Sender, export_disks, read_sizes
@@ -48,7 +48,7 @@ async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: 
         schedule = schedule or next(iter(known), jobs.DEFAULT_SCHEDULE)
         if (every := jobs.interval_of(schedule)) is None:
             raise Conflict(f"the schedule {schedule[:40]!r} is not supported", "add --every, such as --every 15m")
-        size = await copy_disks(host, activity, node)
+        size = await update_replica(host, activity, node)
         while True:
             file, change = await tree.read_file(host.cluster, REPLICATION_JOBS), Change()
             change.write(REPLICATION_JOBS, file, jobs.set_job(file.text, vmid, guest.node, node, schedule))
@@ -60,7 +60,7 @@ async def replicate(host: Host, caller: Caller, vmid: int, node: str, schedule: 
         return {"node": node, "every_s": every, "bytes": size}
 
 
-async def copy_disks(host: Host, activity: Activity, node: str) -> int:
+async def update_replica(host: Host, activity: Activity, node: str) -> int:
     """Update the copy of a guest's local disks on `node`, and return the number of bytes sent.
 
     Raises ClientError or OSError on failure.
@@ -131,13 +131,13 @@ async def _send(
     return generation, size
 
 
-async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: dict[str, int]) -> Answer:
+async def receive_replica(host: Host, caller: Caller, offer: Offer, generations: dict[str, int]) -> Answer:
     """Receive a copy of a guest's disks from the node that owns the guest.
 
     generations: id of an earlier copy -> the bytes changed since that copy, if the source has tracked those changes.
     """
     assert caller.call is not None
-    guest, copies = offer.guest, host.copies
+    guest, replicas = offer.guest, host.replicas
     async with host.occupy(
         guest.vmid, f"its disks are being replicated from {guest.node}", caller, Rank.BACKGROUND
     ) as activity:
@@ -148,10 +148,10 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
             raise Conflict("storage.cfg has changed in the meantime", "run the command again")
         address = await connections.own_address(host, await tree.require_node(host.cluster), offer.route.network)
         sizes = {str(volume): offer.sizes[key] for key, volume in local.items()}
-        await asyncio.to_thread(copies.discard_new, guest.vmid, local.values(), storages)
-        old = copies.get(guest.vmid)
+        await asyncio.to_thread(replicas.discard_new, guest.vmid, local.values(), storages)
+        old = replicas.get(guest.vmid)
         base = old.generation if old and old.generation in generations and old.sizes == sizes else ""
-        if base and not all([await asyncio.to_thread(copies.can_merge, one) for one in local.values()]):
+        if base and not all([await asyncio.to_thread(replicas.can_merge, one) for one in local.values()]):
             base = ""
         for volume in local.values() if base else ():
             if not await asyncio.to_thread(has_room, host, volume, generations.get(base, 0)):
@@ -164,10 +164,10 @@ async def receive_copy(host: Host, caller: Caller, offer: Offer, generations: di
             await _require_owner(host, offer)
             for volume in local.values() if base else ():
                 await asyncio.to_thread(host.volumes.sync, host.volumes.scratch(volume, "delta"))
-            copy = Copy(generation, taken, machine.smbios.get("uuid", ""), sizes, "merge" if base else "replace")
-            await asyncio.to_thread(copies.install, guest.vmid, copy, storages)
+            replica = Replica(generation, taken, machine.smbios.get("uuid", ""), sizes, "merge" if base else "replace")
+            await asyncio.to_thread(replicas.install, guest.vmid, replica, storages)
         finally:
-            await asyncio.to_thread(copies.discard_new, guest.vmid, local.values(), storages)
+            await asyncio.to_thread(replicas.discard_new, guest.vmid, local.values(), storages)
     return {}
 
 
@@ -209,7 +209,7 @@ async def _require_owner(host: Host, offer: Offer) -> None:
         raise Conflict(f"VM {offer.guest.vmid} no longer belongs to {offer.guest.node}")
 
 
-async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answer:
+async def stop_replicating(host: Host, caller: Caller, vmid: int, node: str) -> Answer:
     """Stop tracking a running guest's changed blocks for replication to `node`, and abort any copy in progress."""
     async with host.occupy(vmid, "its replication is being removed", caller):
         host.set_trouble(vmid, f"copy to {node}", None)
@@ -219,11 +219,11 @@ async def stop_copying(host: Host, caller: Caller, vmid: int, node: str) -> Answ
     return {}
 
 
-async def remove_copy(host: Host, caller: Caller, vmid: int) -> Answer:
+async def remove_replica(host: Host, caller: Caller, vmid: int) -> Answer:
     """Remove this node's copy of a guest's disks."""
     async with host.occupy(vmid, "its replica is being removed", caller):
         if host.paths.record(vmid, "arrival").exists():
             raise Failed(f"VM {vmid} is being recovered from this replica")
-        had_copy = host.copies.get(vmid) is not None
-        await asyncio.to_thread(host.copies.remove, vmid, await host.read_storages())
-    return {"changed": had_copy}
+        had_replica = host.replicas.get(vmid) is not None
+        await asyncio.to_thread(host.replicas.remove, vmid, await host.read_storages())
+    return {"changed": had_replica}

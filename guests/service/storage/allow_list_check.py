@@ -63,7 +63,7 @@ async def _find_needs(host: Host, storages: Storages) -> dict[str, list[int]]:
     This covers this node's own guests, and the protected guests that it may have to take over.
     """
     cluster = host.cluster
-    me, protected = (await tree.require_node(cluster))["name"], await tree.read_protections(cluster)
+    me, protected = (await tree.require_node(cluster))["name"], await tree.read_ha_guests(cluster)
     copied = {
         job.vmid for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text) if job.target == me
     }

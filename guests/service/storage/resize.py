@@ -51,8 +51,8 @@ async def resize(host: Host, caller: Caller, vmid: int, key: str, size: int, rel
         if instance is not None:
             value = editing.with_volume(read_keys(instance.text)[key], volume, **note)
             instance.amend(editing.edit_text(instance.text, {key: value}), {key: size})
-        async with volume_transaction.changing(host, activity, guest) as draft:
-            await draft.commit(
+        async with volume_transaction.changing(host, activity, guest) as transaction:
+            await transaction.commit(
                 editing.edit_text(guest.text, {key: editing.with_volume(guest.keys[key], volume, **note)})
             )
         if size > before:

@@ -30,7 +30,7 @@ _LOCK_TIMEOUT = 120.0  # seconds
 
 
 @dataclass(slots=True)
-class Draft:
+class VolumeTransaction:
     """A change of a guest that is not committed yet.
 
     guest: its file before the change.
@@ -76,27 +76,27 @@ class Draft:
 
 
 @asynccontextmanager
-async def changing(host: Host, activity: Activity, guest: Guest) -> AsyncIterator[Draft]:
+async def changing(host: Host, activity: Activity, guest: Guest) -> AsyncIterator[VolumeTransaction]:
     """Yield a draft for a guest that `activity` occupies."""
     if not _is_claim(guest) and host.paths.record(guest.vmid, KIND).exists():
         await settle(host, guest.vmid)
     try:
         prefix = read_mac_prefix((await tree.read_file(host.cluster, DATACENTER)).text)
-        yield Draft(host, activity, guest, await host.read_storages(), prefix)
+        yield VolumeTransaction(host, activity, guest, await host.read_storages(), prefix)
     finally:
         with suppress(ClientError, OSError):  # the supervisor tries again
             await settle(host, guest.vmid)
 
 
 @asynccontextmanager
-async def creating(host: Host, caller: Caller, vmid: int | None, what: str) -> AsyncIterator[Draft]:
+async def creating(host: Host, caller: Caller, vmid: int | None, what: str) -> AsyncIterator[VolumeTransaction]:
     """Claim a number for a new guest of this node, and yield its draft. Raises Conflict if the number is in use.
 
     vmid: None for the next free number.
     what: see Activity.
     """
     while True:
-        number = vmid or await vmids.next_number(host.cluster, reserve=False)
+        number = vmid or await vmids.next_vmid(host.cluster, reserve=False)
         if not vmid and (other := host.activities.get(number)):
             with suppress(TimeoutError):  # it may claim the number, and then take long
                 await asyncio.wait_for(other.ended.wait(), 0.2)
@@ -104,8 +104,8 @@ async def creating(host: Host, caller: Caller, vmid: int | None, what: str) -> A
         async with host.occupy(number, what, caller) as activity:
             if (guest := await _claim(host, activity, is_next=not vmid)) is not None:
                 host.paths.log(number).unlink(missing_ok=True)
-                async with changing(host, activity, guest) as draft:
-                    yield draft
+                async with changing(host, activity, guest) as transaction:
+                    yield transaction
                 return
         if vmid:
             raise Conflict(f"VM {vmid} already exists", "omit the ID to get a free one")
@@ -125,9 +125,9 @@ async def _claim(host: Host, activity: Activity, is_next: bool) -> Guest | None:
         await tree.require_target(cluster, me)
         change = await vmids.plan_release(cluster, vmid)
         change.conditions |= dict.fromkeys(closing_paths(me), 0)
-        if vmid in await vmids.used_numbers(cluster):
+        if vmid in await vmids.used_vmids(cluster):
             return None
-        if is_next and vmid != await vmids.next_number(cluster, reserve=False):
+        if is_next and vmid != await vmids.next_vmid(cluster, reserve=False):
             return None
         await _record(host, vmid, [])
         change.write(guest_path(me, vmid), File(), format_keys(_CLAIM))

@@ -35,7 +35,7 @@ class Offer:
 
 
 @dataclass(frozen=True, slots=True)
-class Processor:
+class HostHardware:
     """The parts of a running guest's hardware that depend on its host.
 
     chipset: QEMU's machine type, with its version.
@@ -48,5 +48,5 @@ class Processor:
     level: int = LEVEL
 
 
-def processor_vendor() -> str:
+def cpu_vendor() -> str:
     return Path("/proc/cpuinfo").read_text().partition("vendor_id")[2].partition("\n")[0].strip(" \t:")

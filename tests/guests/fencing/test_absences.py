@@ -8,13 +8,13 @@ import pytest
 
 from clusterd.client import NoQuorum
 from guests.cluster.majority import require_majority
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.core.majority import find_quorum_obstacles
 from guests.core.planned_work import PlannedWork
 from guests.core.timing import MARGIN, Absences, Isolation
 
 ALL, OTHERS = [1, 2, 3], [2, 3]
-GUEST = 100, Protection(10, 1), PlannedWork()
+GUEST = 100, HaSettings(10, 1), PlannedWork()
 
 
 @pytest.mark.parametrize(

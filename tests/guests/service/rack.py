@@ -27,16 +27,16 @@ from clusterd.paths import REPLICATION_JOBS
 from guests.cluster.tree import File
 from guests.config import jobs
 from guests.config.guest_file import guest_path
-from guests.config.ha_settings import Protection, parse_protection, protection_path
+from guests.config.ha_settings import HaSettings, ha_settings_path, parse_ha_settings
 from guests.core.majority import has_majority
-from guests.fencing.fencer import Guard
+from guests.fencing.fencer import Fencer
 from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.starter import Launch
 from guests.service import operations
 from guests.service.activity import Caller
 from guests.service.host import Host
 from guests.service.lifecycle import power
-from guests.service.replication.replica_store import Copy
+from guests.service.replication.replica_store import Replica
 from guests.service.supervisor import Supervisor
 from tests.guests.service.fake_cluster import FakeCluster, FakeDaemon, Hooks
 from tests.guests.service.fake_qemu import FakeQemu
@@ -44,7 +44,7 @@ from tests.guests.service.fake_qemu import FakeQemu
 UUID = "00000000-0000-0000-0000-000000000001"
 LOCAL, SHARED = "local:100/vm-100-disk-0.raw", "shared:100/vm-100-disk-0.raw"
 """The disk of guest 100 on either storage."""
-GUARD_INTERVAL = 0.25
+FENCER_INTERVAL = 0.25
 _LONGEST = 100.0  # virtual seconds after which an operation counts as stuck
 _FIRST_PID = 1 << 23  # no real process has such an id
 _node: contextvars.ContextVar[Node] = contextvars.ContextVar("node")
@@ -102,7 +102,7 @@ class Node:
         self.warnings: list[str] = []
         self.user = Caller(SimpleNamespace(send=self._receive, lost=False, cancelled=False))
         self.qemus: dict[str, FakeQemu] = {}
-        self.guard: asyncio.Task[None] | None = None
+        self.fencer: asyncio.Task[None] | None = None
         self._tasks: list[asyncio.Task[Any]] = []
         self._context = contextvars.copy_context()
         self._context.run(_node.set, self)
@@ -153,7 +153,7 @@ class Node:
         """Return the condition of the guest's latest QEMU on this node, or "" if it never had one."""
         return self.qemus[str(vmid)].condition if str(vmid) in self.qemus else ""
 
-    def patience(self, vmid: int = 100) -> int:
+    def grace_period(self, vmid: int = 100) -> int:
         """Return the patience that the guard knows."""
         return read_record(self.paths.run / str(vmid) / "patience") or 0
 
@@ -171,35 +171,35 @@ class Node:
         """Return the content of the local volumes of guest 100, by what follows `vm-100-disk-` in their names."""
         return {path.name[12:]: path.read_text() for path in self.path(LOCAL).parent.glob("*")}
 
-    def keep_copy(self, content: str = "copied", **changes: Any) -> None:
+    def keep_replica(self, content: str = "copied", **changes: Any) -> None:
         """Store a copy of the local disk of guest 100. changes: to its record."""
         self.write(f"{LOCAL}.copy", content)
-        write_record(self.paths.record(100, "copy"), Copy("first", 500, UUID, {LOCAL: 512})._replace(**changes))
+        write_record(self.paths.record(100, "copy"), Replica("first", 500, UUID, {LOCAL: 512})._replace(**changes))
         self.restart_service()
 
     def systemctl(self, command: str, *_: str) -> str:
         if command == "start":
-            self.start_guard()
+            self.start_fencer()
         elif command == "reload":
             self.hooks.fire("replace guard")
-        return {"show": "active" if self.guard else "inactive", "list-jobs": self.jobs}.get(command, "")
+        return {"show": "active" if self.fencer else "inactive", "list-jobs": self.jobs}.get(command, "")
 
-    def start_guard(self) -> None:
+    def start_fencer(self) -> None:
         self.hooks.fire("start guard")
-        self.guard = self.guard or self._rack.loop.create_task(self._guard())
+        self.fencer = self.fencer or self._rack.loop.create_task(self._fence())
 
-    def end_guard(self) -> None:
-        self.guard.cancel()
-        self.guard = None
+    def end_fencer(self) -> None:
+        self.fencer.cancel()
+        self.fencer = None
 
     def blocking_client(self) -> Any:
         return SimpleNamespace(quorum=lambda: self.daemon.read_quorum(), status=lambda: self.daemon.read_status())
 
-    async def _guard(self) -> None:
-        guard = Guard(self.blocking_client(), self.paths, self._rack.log)
+    async def _fence(self) -> None:
+        fencer = Fencer(self.blocking_client(), self.paths, self._rack.log)
         while True:
-            guard.enforce()
-            await asyncio.sleep(GUARD_INTERVAL)
+            fencer.enforce()
+            await asyncio.sleep(FENCER_INTERVAL)
 
     async def _count_absences(self, host: Host) -> None:
         """Record the verdicts, until a supervisor takes over their stream."""
@@ -249,10 +249,10 @@ class Rack:
         self.put(guest_path("n1", vmid), "\n".join(["kvm: 0", f"smbios1: uuid={UUID}", f"scsi0: {volume}", *lines]))
         self.n1.write(volume, "original")
 
-    def start_protected(self, patience: int = 10) -> None:
+    def start_ha_guest(self, grace_period: int = 10) -> None:
         """Run guest 100 on n1, under its guard."""
         self.add_guest()
-        self.set_mark(patience, node=0)
+        self.set_mark(grace_period, node=0)
         self.n1.call(power.start)
 
     def add_job(self, target: str, vmid: int = 100) -> None:
@@ -270,11 +270,11 @@ class Rack:
     def file(self, vmid: int = 100) -> File:
         return self.cluster.tree[guest_path(self.owner(vmid), vmid)]
 
-    def set_mark(self, patience: int, node: int, vmid: int = 100) -> None:
-        self.put(protection_path(vmid), Protection(patience, node).text)
+    def set_mark(self, grace_period: int, node: int, vmid: int = 100) -> None:
+        self.put(ha_settings_path(vmid), HaSettings(grace_period, node).text)
 
-    def mark(self) -> Protection | None:
-        return parse_protection(self.cluster.tree.get(protection_path(100), File()).text)
+    def mark(self) -> HaSettings | None:
+        return parse_ha_settings(self.cluster.tree.get(ha_settings_path(100), File()).text)
 
     def close(self) -> None:
         while tasks := asyncio.all_tasks(self.loop):

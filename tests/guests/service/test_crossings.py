@@ -16,7 +16,7 @@ from guests.admin.renaming import rename_storage
 from guests.config.affinity import Rule
 from guests.config.backup_plan import BackupPlan
 from guests.config.guest_file import guest_path
-from guests.config.ha_settings import protection_path
+from guests.config.ha_settings import ha_settings_path
 from guests.config.machine import LEVEL
 from guests.qemu.archive import Backup
 from guests.service.backup import backups
@@ -81,7 +81,7 @@ def test_a_schedule_for_backups_follows_its_renamed_storage(rack: Rack) -> None:
 
 def test_a_new_guest_inherits_nothing_from_one_whose_file_was_removed(rack: Rack) -> None:
     before = texts(rack)
-    for place in (protection_path, hold_path, away_path, rule_path, backup_plan_path):
+    for place in (ha_settings_path, hold_path, away_path, rule_path, backup_plan_path):
         rack.put(place(100), "nodes: 3\n")
     rack.n1.call(create_destroy.define, {"kvm": "0"}, {})
     assert texts(rack).keys() - before.keys() == {guest_path("n1", 100)}
@@ -148,11 +148,11 @@ def test_a_running_guest_does_not_migrate_to_a_node_that_would_build_older_hardw
 def test_a_node_that_a_rule_forbids_does_not_count_for_protection(rack: Rack) -> None:
     rack.add_guest()
     rack.put(rule_path(100), Rule(nodes=("n1", "n3")).text)
-    assert rack.n1.call(add_remove.protect, 10, True)["nodes"] == ["n3"]
+    assert rack.n1.call(add_remove.add_to_ha, 10, True)["nodes"] == ["n3"]
 
 
 def test_a_protected_guest_gets_no_disk_that_only_its_node_has(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     with pytest.raises(Conflict, match=r"scsi1 .* shared storage"):
         change(rack, scsi1="local:1")
     assert change(rack, scsi1="shared:1")["pending"] == ["scsi1"]
@@ -161,7 +161,7 @@ def test_a_protected_guest_gets_no_disk_that_only_its_node_has(rack: Rack) -> No
 def test_a_pending_disk_of_a_replicated_guest_is_explained(rack: Rack) -> None:
     rack.add_guest(storage="local")
     rack.add_job("n2")
-    rack.n2.keep_copy()
+    rack.n2.keep_replica()
     rack.n1.call(power.start)
     change(rack, memory="64")
     assert not rack.n1.warnings
@@ -169,7 +169,7 @@ def test_a_pending_disk_of_a_replicated_guest_is_explained(rack: Rack) -> None:
     assert "replication stops" in rack.n1.warnings[0]
     rack.cut(rack.n1)
     with pytest.raises(Failed) as refusal:
-        rack.n2.call(failover.take, "n1", None)
+        rack.n2.call(failover.recover, "n1", None)
     assert f"fs edit {guest_path('n1', 100)}" in refusal.value.hint and LOCAL not in refusal.value.message
 
 

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from clusterd.client import Conflict, Failed, NoQuorum, OutcomeUnknown
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.core.timing import MARGIN
 from guests.service import reattach
-from guests.service.ha.failover import restart_here, take
+from guests.service.ha.failover import fail_over, recover
 from guests.service.lifecycle import power
 from tests.guests.service.rack import LOCAL, SHARED, UUID, Node, Rack, raising
 
@@ -19,18 +19,18 @@ FENCED = 10 + MARGIN
 
 
 def check(node: Node) -> Any:
-    return node.call(take, "n1", None)
+    return node.call(recover, "n1", None)
 
 
 def check_and_take(node: Node) -> Any:
-    return node.call(take, "n1", check(node)["confirm"])
+    return node.call(recover, "n1", check(node)["confirm"])
 
 
 def lose_replicated_guest(rack: Rack, *lines: str, **record: Any) -> None:
     """Cut off n1, whose guest has a local disk that is copied to n2."""
     rack.add_guest(*lines, storage="local")
     rack.add_job("n2")
-    rack.n2.keep_copy(**record)
+    rack.n2.keep_replica(**record)
     rack.cut(rack.n1)
 
 
@@ -46,7 +46,7 @@ def test_a_guest_is_taken_only_after_the_check_was_confirmed(rack: Rack) -> None
     rack.cut(rack.n1)
     answer = check(rack.n2)
     assert (rack.owner(), answer["fenced"], answer["protected"], answer["copy_time"]) == ("n1", False, False, None)
-    rack.n2.call(take, "n1", answer["confirm"])
+    rack.n2.call(recover, "n1", answer["confirm"])
     assert (rack.owner(), rack.launches, rack.n2.paths.recorded("arrival")) == ("n2", [], [])
 
 
@@ -61,14 +61,14 @@ def test_a_guest_is_not_taken_from_another_node_than_the_user_has_named(rack: Ra
     rack.add_guest()
     rack.cut(rack.n1)
     with pytest.raises(Conflict, match="belongs to n1"):
-        rack.n2.call(take, "n3", None)
+        rack.n2.call(recover, "n3", None)
 
 
 def test_a_guest_can_be_taken_from_a_node_that_was_removed(rack: Rack) -> None:
     rack.add_guest()
     rack.set_mark(10, node=9)
     rack.move_file("n9")
-    found = rack.n2.call(take, "n9", (rack.file().revision, ""))
+    found = rack.n2.call(recover, "n9", (rack.file().revision, ""))
     assert (found["fenced"], found["longest_run_s"]) == (False, 35)
     assert rack.owner() == "n2"
 
@@ -84,9 +84,9 @@ def test_a_node_without_quorum_cannot_check_a_takeover(rack: Rack) -> None:
 def test_a_confirmation_is_void_after_a_change(rack: Rack, changed: str) -> None:
     lose_replicated_guest(rack)
     confirm = check(rack.n2)["confirm"]
-    rack.add_guest(storage="local") if changed == "file" else rack.n2.keep_copy(generation="second")
+    rack.add_guest(storage="local") if changed == "file" else rack.n2.keep_replica(generation="second")
     with pytest.raises(Conflict, match="has changed"):
-        rack.n2.call(take, "n1", confirm)
+        rack.n2.call(recover, "n1", confirm)
     assert rack.owner() == "n1"
 
 
@@ -96,7 +96,7 @@ def test_a_takeover_fails_if_the_owner_starts_the_guest_just_before_the_commit(r
     rack.n2.daemon.hooks["commit"] = lambda: rack.add_guest(storage="local")
     with pytest.raises(Conflict):
         check_and_take(rack.n2)
-    rack.n2.run(reattach.recover(rack.n2.host, 100))
+    rack.n2.run(reattach.finish_interrupted(rack.n2.host, 100))
     assert (rack.owner(), rack.n2.disks()) == ("n1", {"0.raw.copy": "copied"})
 
 
@@ -154,7 +154,7 @@ def test_the_check_lists_the_shared_disks_that_no_lock_protects(rack: Rack, monk
 def test_the_copy_becomes_the_disk_of_a_guest_that_is_taken(rack: Rack) -> None:
     lose_replicated_guest(rack)
     assert check_and_take(rack.n2)["copy_time"] == 500
-    assert (rack.owner(), rack.n2.disks(), rack.n2.host.copies.get(100)) == ("n2", {"0.raw": "copied"}, None)
+    assert (rack.owner(), rack.n2.disks(), rack.n2.host.replicas.get(100)) == ("n2", {"0.raw": "copied"}, None)
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_the_copy_becomes_the_disk_of_a_guest_that_is_taken(rack: Rack) -> None:
 def test_a_copy_that_does_not_match_the_guest_is_not_used(rack: Rack, lines: list[str], record: dict) -> None:
     lose_replicated_guest(rack, *lines, **record)
     with pytest.raises(Failed, match="no replica"):
-        rack.n2.call(take, "n1", (rack.file().revision, "first"))
+        rack.n2.call(recover, "n1", (rack.file().revision, "first"))
     assert (rack.owner(), rack.n2.disks()) == ("n1", {"0.raw.copy": "copied"})
 
 
@@ -183,7 +183,7 @@ def test_a_copy_that_no_job_updates_is_not_used(rack: Rack) -> None:
     rack.add_guest(storage="local")
     rack.add_job("n3")
     rack.add_job("n2", vmid=101)
-    rack.n2.keep_copy()
+    rack.n2.keep_replica()
     rack.cut(rack.n1)
     with pytest.raises(Failed, match="no replica"):
         check(rack.n2)
@@ -229,7 +229,7 @@ def test_a_protected_guest_is_not_taken_while_its_owner_may_still_run_it(rack: R
     lose_protected_guest(rack, seconds=seconds)
     with pytest.raises(Conflict, match="n1 may still be running"):
         check(rack.n2)
-    rack.n2.run(restart_here(rack.n2.host, 100))
+    rack.n2.run(fail_over(rack.n2.host, 100))
     assert (rack.owner(), rack.launches) == ("n1", [])
 
 
@@ -241,14 +241,14 @@ def test_a_guest_counts_as_fenced_only_if_its_owner_has_promised_to_kill_it(
     rack.set_mark(10, node=marked_by)
     answer = check(rack.n2)
     assert (answer["fenced"], answer["protected"]) == (fenced, protected)
-    rack.n2.run(restart_here(rack.n2.host, 100))
+    rack.n2.run(fail_over(rack.n2.host, 100))
     assert rack.owner() == ("n2" if fenced else "n1")
 
 
 def test_a_fenced_guest_is_restarted_under_the_guard_of_its_new_node(rack: Rack) -> None:
     lose_protected_guest(rack, "memory: 1024")
-    rack.n2.run(restart_here(rack.n2.host, 100))
-    assert (rack.n2.condition(), rack.mark(), rack.n2.patience()) == ("running", Protection(10, 2), 10)
+    rack.n2.run(fail_over(rack.n2.host, 100))
+    assert (rack.n2.condition(), rack.mark(), rack.n2.grace_period()) == ("running", HaSettings(10, 2), 10)
 
 
 def test_a_guest_is_never_restarted_automatically_from_a_copy(rack: Rack) -> None:
@@ -256,7 +256,7 @@ def test_a_guest_is_never_restarted_automatically_from_a_copy(rack: Rack) -> Non
     lose_replicated_guest(rack)
     rack.set_mark(10, node=1)
     rack.wait(FENCED + 1)
-    rack.n2.run(restart_here(rack.n2.host, 100))
+    rack.n2.run(fail_over(rack.n2.host, 100))
     assert (rack.owner(), rack.launches) == ("n1", [])
 
 
@@ -265,12 +265,12 @@ def test_a_node_that_could_not_run_a_fenced_guest_leaves_it_to_the_others(rack: 
     lose_protected_guest(rack)
     setattr(rack.n2, lack, value)
     with pytest.raises(Failed):
-        rack.n2.run(restart_here(rack.n2.host, 100))
+        rack.n2.run(fail_over(rack.n2.host, 100))
     assert rack.owner() == "n1"
 
 
 def test_the_supervisors_restart_a_guest_once_and_only_after_its_guard_has_killed_it(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     for node in rack.nodes:
         node.supervise()
     rack.cut(rack.n1)

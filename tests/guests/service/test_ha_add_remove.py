@@ -13,66 +13,66 @@ import pytest
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, NoQuorum, OutcomeUnknown
 from clusterd.host.systemd import Notifier
 from clusterd.paths import sleep_path
-from guests.config.ha_settings import MAX_PATIENCE, Protection
+from guests.config.ha_settings import MAX_GRACE_PERIOD, HaSettings
 from guests.core.timing import MARGIN
 from guests.qemu.paths import HostPaths
 from guests.service.ha import fencer_control
-from guests.service.ha.add_remove import protect, unprotect
+from guests.service.ha.add_remove import add_to_ha, remove_from_ha
 from guests.service.lifecycle import power
 from tests.clusterd.config.test_device_section import drafted
 from tests.guests.service.fake_qemu import FakeQemu
 from tests.guests.service.rack import LOCAL, SHARED, Rack, raising
 
 
-def protect_guest(rack: Rack, patience: int = 10, dry_run: bool = False) -> Any:
-    return rack.n1.call(protect, patience, dry_run)
+def protect_guest(rack: Rack, grace_period: int = 10, dry_run: bool = False) -> Any:
+    return rack.n1.call(add_to_ha, grace_period, dry_run)
 
 
-def start_guest(rack: Rack, patience: int) -> None:
+def start_guest(rack: Rack, grace_period: int) -> None:
     """Run guest 100 on n1. patience: 0 if it is not protected."""
-    if patience:
-        rack.start_protected(patience)
+    if grace_period:
+        rack.start_ha_guest(grace_period)
     else:
         rack.add_guest()
         rack.n1.call(power.start)
 
 
-@pytest.mark.parametrize("patience", [1, MAX_PATIENCE])
-def test_no_node_promises_to_kill_a_stopped_guest(rack: Rack, patience: int) -> None:
+@pytest.mark.parametrize("grace_period", [1, MAX_GRACE_PERIOD])
+def test_no_node_promises_to_kill_a_stopped_guest(rack: Rack, grace_period: int) -> None:
     rack.add_guest()
-    answer = protect_guest(rack, patience)
-    assert rack.mark() == Protection(patience, 0)
+    answer = protect_guest(rack, grace_period)
+    assert rack.mark() == HaSettings(grace_period, 0)
     assert answer == {
-        "patience_s": patience,
-        "restart_after_s": patience + MARGIN,
+        "patience_s": grace_period,
+        "restart_after_s": grace_period + MARGIN,
         "nodes": ["n2", "n3"],
         "asks": False,
     }
 
 
-@pytest.mark.parametrize("patience", [0, MAX_PATIENCE + 1])
-def test_a_patience_that_no_mark_can_hold_is_refused(rack: Rack, patience: int) -> None:
+@pytest.mark.parametrize("grace_period", [0, MAX_GRACE_PERIOD + 1])
+def test_a_patience_that_no_mark_can_hold_is_refused(rack: Rack, grace_period: int) -> None:
     rack.add_guest()
     with pytest.raises(Conflict, match="grace period"):
-        protect_guest(rack, patience)
+        protect_guest(rack, grace_period)
 
 
 def test_a_dry_run_changes_nothing(rack: Rack) -> None:
     start_guest(rack, 0)
     protect_guest(rack, dry_run=True)
-    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+    assert (rack.mark(), rack.n1.grace_period()) == (None, 0)
 
 
-@pytest.mark.parametrize("arguments", [(protect, 20, False), (unprotect,)])
+@pytest.mark.parametrize("arguments", [(add_to_ha, 20, False), (remove_from_ha,)])
 def test_only_the_owner_changes_a_mark(rack: Rack, arguments: tuple) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     with pytest.raises(Conflict, match="belongs to n1"):
         rack.n2.call(*arguments)
 
 
-@pytest.mark.parametrize("arguments", [(protect, 20, False), (unprotect,)])
+@pytest.mark.parametrize("arguments", [(add_to_ha, 20, False), (remove_from_ha,)])
 def test_a_changed_mark_voids_takeovers_that_rely_on_the_old_one(rack: Rack, arguments: tuple) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     before = rack.file().revision
     rack.n1.call(*arguments)
     assert rack.file().revision != before
@@ -82,9 +82,9 @@ def test_a_changed_mark_voids_takeovers_that_rely_on_the_old_one(rack: Rack, arg
 def test_the_guard_is_never_more_patient_than_the_mark(rack: Rack, old: int, new: int, meanwhile: int) -> None:
     start_guest(rack, old)
     seen = []
-    rack.n1.daemon.hooks["commit"] = lambda: seen.append((rack.n1.patience(), bool(rack.n1.guard)))
+    rack.n1.daemon.hooks["commit"] = lambda: seen.append((rack.n1.grace_period(), bool(rack.n1.fencer)))
     protect_guest(rack, new)
-    assert (seen, rack.n1.patience(), rack.mark()) == ([(meanwhile, True)], new, Protection(new, 1))
+    assert (seen, rack.n1.grace_period(), rack.mark()) == ([(meanwhile, True)], new, HaSettings(new, 1))
 
 
 @pytest.mark.parametrize(
@@ -98,7 +98,7 @@ def test_the_old_patience_returns_only_if_the_mark_was_certainly_not_written(
     rack.n1.daemon.hooks["commit"] = raising(error("failed"))
     with pytest.raises(error):
         protect_guest(rack, 10)
-    assert rack.n1.patience() == afterwards
+    assert rack.n1.grace_period() == afterwards
 
 
 def test_a_guard_that_has_ended_before_the_patience_was_set_is_started_again(rack: Rack) -> None:
@@ -107,13 +107,13 @@ def test_a_guard_that_has_ended_before_the_patience_was_set_is_started_again(rac
     files = rack.n1.daemon.files
 
     async def end_guard_and_read(*arguments: Any, **options: Any) -> Any:
-        if rack.n1.guard:
-            rack.n1.end_guard()
+        if rack.n1.fencer:
+            rack.n1.end_fencer()
         return await files(*arguments, **options)
 
     rack.n1.daemon.files = end_guard_and_read
     protect_guest(rack)
-    assert rack.n1.guard
+    assert rack.n1.fencer
 
 
 def test_a_running_guest_is_not_marked_if_the_majority_is_lost_after_the_checks(rack: Rack) -> None:
@@ -127,7 +127,7 @@ def test_a_running_guest_is_not_marked_if_the_majority_is_lost_after_the_checks(
     rack.n1.daemon.read_status = read_and_lose_majority
     with pytest.raises(Conflict, match="HA guest cannot start"):
         protect_guest(rack)
-    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+    assert (rack.mark(), rack.n1.grace_period()) == (None, 0)
 
 
 @pytest.mark.parametrize("is_running", [False, True])
@@ -139,28 +139,28 @@ def test_protecting_twice_changes_nothing(rack: Rack, is_running: bool) -> None:
     assert rack.cluster.tree == before
 
 
-@pytest.mark.parametrize(("patience", "mark"), [(0, (10, 1)), (10, (10, 0)), (10, (5, 1))])
-def test_protecting_again_repairs_a_mark_that_was_written_by_hand(rack: Rack, patience: int, mark: tuple) -> None:
-    start_guest(rack, patience)
+@pytest.mark.parametrize(("grace_period", "mark"), [(0, (10, 1)), (10, (10, 0)), (10, (5, 1))])
+def test_protecting_again_repairs_a_mark_that_was_written_by_hand(rack: Rack, grace_period: int, mark: tuple) -> None:
+    start_guest(rack, grace_period)
     rack.set_mark(*mark)
     protect_guest(rack, 10)
-    assert (rack.mark(), rack.n1.patience()) == (Protection(10, 1), 10)
+    assert (rack.mark(), rack.n1.grace_period()) == (HaSettings(10, 1), 10)
 
 
 def test_the_guard_releases_a_guest_only_after_its_mark_is_gone(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     rack.n1.daemon.hooks["commit"] = raising(OutcomeUnknown("no answer"))
     with pytest.raises(OutcomeUnknown):
-        rack.n1.call(unprotect)
-    assert rack.n1.patience() == 10
-    assert rack.n1.call(unprotect)["changed"]
-    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+        rack.n1.call(remove_from_ha)
+    assert rack.n1.grace_period() == 10
+    assert rack.n1.call(remove_from_ha)["changed"]
+    assert (rack.mark(), rack.n1.grace_period()) == (None, 0)
 
 
 def test_unprotecting_a_guest_without_a_mark_changes_nothing(rack: Rack) -> None:
     rack.add_guest()
     before = dict(rack.cluster.tree)
-    assert not rack.n1.call(unprotect)["changed"]
+    assert not rack.n1.call(remove_from_ha)["changed"]
     assert rack.cluster.tree == before
 
 
@@ -175,7 +175,7 @@ def test_no_guest_is_protected_while_a_node_is_about_to_give_up_the_third_vote(r
     with pytest.raises(Conflict, match="n3") as refusal:
         protect_guest(rack, dry_run=dry_run)
     assert "clusterctl node wake n3" in refusal.value.hint
-    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+    assert (rack.mark(), rack.n1.grace_period()) == (None, 0)
 
 
 @pytest.mark.parametrize("is_running", [False, True])
@@ -184,7 +184,7 @@ def test_no_guest_is_protected_if_a_node_begins_to_sleep_after_the_checks(rack: 
     rack.n1.daemon.hooks["commit"] = lambda: rack.put(sleep_path("n3"), "boot")
     with pytest.raises(Conflict, match="n3"):
         protect_guest(rack)
-    assert (rack.mark(), rack.n1.patience()) == (None, 0)
+    assert (rack.mark(), rack.n1.grace_period()) == (None, 0)
 
 
 def test_a_guest_is_protected_while_a_node_sleeps_if_the_arbiter_has_the_third_vote(rack: Rack) -> None:
@@ -192,7 +192,7 @@ def test_a_guest_is_protected_while_a_node_sleeps_if_the_arbiter_has_the_third_v
     rack.cluster.config = drafted(3, votes="0").text.decode()
     rack.put(sleep_path("n3"), "boot")
     protect_guest(rack)
-    assert rack.mark() == Protection(10, 1)
+    assert rack.mark() == HaSettings(10, 1)
 
 
 @pytest.mark.parametrize(
@@ -259,15 +259,15 @@ def test_the_user_is_warned_of_nodes_without_a_watchdog_and_of_virtual_ones(rack
 
 def test_a_protected_guest_is_marked_and_guarded_before_its_qemu_exists(rack: Rack) -> None:
     seen = []
-    rack.n1.hooks["launch"] = lambda: seen.append((rack.mark(), rack.n1.patience(), bool(rack.n1.guard)))
-    rack.start_protected()
-    assert seen == [(Protection(10, 1), 10, True)]
+    rack.n1.hooks["launch"] = lambda: seen.append((rack.mark(), rack.n1.grace_period(), bool(rack.n1.fencer)))
+    rack.start_ha_guest()
+    assert seen == [(HaSettings(10, 1), 10, True)]
 
 
 def test_a_guard_that_has_ended_while_qemu_started_is_started_again(rack: Rack) -> None:
-    rack.n1.hooks["launch"] = rack.n1.end_guard
-    rack.start_protected()
-    assert rack.n1.guard
+    rack.n1.hooks["launch"] = rack.n1.end_fencer
+    rack.start_ha_guest()
+    assert rack.n1.fencer
 
 
 @pytest.mark.parametrize(
@@ -289,7 +289,7 @@ def test_a_protected_guest_does_not_start_unless_its_end_can_be_guaranteed(rack:
     spoil(rack)
     with pytest.raises(error):
         rack.n1.call(power.start)
-    assert (rack.launches, rack.mark()) == ([], Protection(10, 0))
+    assert (rack.launches, rack.mark()) == ([], HaSettings(10, 0))
 
 
 def test_a_lab_needs_no_watchdog_and_starts_one_guard_at_a_time(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -307,9 +307,9 @@ def test_a_lab_needs_no_watchdog_and_starts_one_guard_at_a_time(rack: Rack, monk
     rack.n1.host.paths, rack.n1.watchdog, rack.n1.daemon.path = HostPaths(rack.n1.paths.lab), "it has none", "socket"
     counts = []
     for stand_in.state in ("S", "S", ""):
-        rack.n1.run(fencer_control.start_guard(rack.n1.host))
+        rack.n1.run(fencer_control.start_fencer(rack.n1.host))
         counts.append(len(started))
-    assert (counts, rack.n1.guard) == ([1, 1, 2], None)
+    assert (counts, rack.n1.fencer) == ([1, 1, 2], None)
 
 
 def test_a_lab_starts_no_protected_guest_before_its_guard_is_ready(rack: Rack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -319,5 +319,5 @@ def test_a_lab_starts_no_protected_guest_before_its_guard_is_ready(rack: Rack, m
     monkeypatch.setattr(fencer_control, "_START_TIMEOUT", 0.01)
     rack.n1.host.paths, rack.n1.daemon.path = HostPaths(rack.n1.paths.lab), "socket"
     with pytest.raises(Failed, match="fencer"):
-        rack.n1.run(fencer_control.start_guard(rack.n1.host))
+        rack.n1.run(fencer_control.start_fencer(rack.n1.host))
     child.kill.assert_called_once()

@@ -12,7 +12,7 @@ from guests.admin import evacuation, ha
 from guests.admin.ha_status import read_ha_status
 from guests.admin.session import Session
 from guests.config.affinity import Rule
-from guests.config.ha_pause import Window
+from guests.config.ha_pause import HaPause
 from guests.core.timing import MARGIN
 from guests.service import inspection
 from guests.service.lifecycle import boot_list, power
@@ -21,7 +21,7 @@ from tests.guests.service.rack import Rack
 
 @pytest.fixture(autouse=True)
 def slower_fencers(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.guests.service.rack.GUARD_INTERVAL", 1.0)
+    monkeypatch.setattr("tests.guests.service.rack.FENCER_INTERVAL", 1.0)
 
 
 def read_row(rack: Rack) -> Any:
@@ -46,7 +46,7 @@ CASES: dict[str, tuple[Callable[[Rack], object], str, list[str]]] = {
     "no memory": (lack_memory, "none", []),
     "last votes": (lambda rack: rack.cut(rack.n3), "none", []),
     "stopped": (lambda rack: rack.n1.call(power.stop), "manual", ["n2", "n3"]),
-    "paused": (lambda rack: rack.put(MAINTENANCE_WINDOW, Window(600, 1000).text), "paused", ["n2", "n3"]),
+    "paused": (lambda rack: rack.put(MAINTENANCE_WINDOW, HaPause(600, 1000).text), "paused", ["n2", "n3"]),
 }
 
 
@@ -54,7 +54,7 @@ CASES: dict[str, tuple[Callable[[Rack], object], str, list[str]]] = {
 @pytest.mark.parametrize("case", CASES)
 def test_the_prediction_comes_true(rack: Rack, case: str) -> None:
     change, failover, nodes = CASES[case]
-    rack.start_protected()
+    rack.start_ha_guest()
     change(rack)
     row = read_row(rack)
     assert (row["node"], row["grace_period_s"]) == ("n1", 10)
@@ -74,7 +74,7 @@ def test_a_replica_allows_only_a_manual_failover(rack: Rack) -> None:
     rack.set_mark(10, node=1)
     for target in ("n2", "n3"):
         rack.add_job(target)
-    rack.n2.keep_copy()
+    rack.n2.keep_replica()
     for node in rack.nodes:
         node.run(node.host.publish())
     (row,) = rack.n2.run(read_ha_status(rack.n2.daemon))["guests"]
@@ -91,7 +91,7 @@ def test_ha_add_warns_of_a_replica_before_it_acts(rack: Rack, storage: str) -> N
     earlier_warnings: list[str] = []
     rack.n1.daemon.hooks["commit"] = lambda: earlier_warnings.extend(report.warnings)
 
-    result = rack.n3.run(ha.protect(session, rack.n3.run(session.read_guest(100)), 10, dry_run=False))
+    result = rack.n3.run(ha.add_to_ha(session, rack.n3.run(session.read_guest(100)), 10, dry_run=False))
 
     assert rack.mark() is not None
     assert result["automatic"] == (storage == "shared")

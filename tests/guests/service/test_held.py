@@ -36,7 +36,7 @@ def test_nothing_starts_or_copies_a_held_guest(rack: Rack, reason: str) -> None:
     boot(rack)
     rack.n1.reboot()
     boot(rack)
-    assert (rack.launches, rack.n2.host.copies.times(), codes(rack)) == ([], {}, ["guests_held"])
+    assert (rack.launches, rack.n2.host.replicas.times(), codes(rack)) == ([], {}, ["guests_held"])
 
 
 def test_a_held_guest_cannot_be_destroyed(rack: Rack) -> None:

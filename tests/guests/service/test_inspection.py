@@ -39,7 +39,7 @@ def add_other(rack: Rack, node: str, kind: str) -> None:
     rack.put(rule_path(101), Rule(**{kind: (100,)}).text)
 
 
-def start_protected(rack: Rack, *guests: int) -> None:
+def start_ha_guest(rack: Rack, *guests: int) -> None:
     """Run protected guests of 512 MiB on n1."""
     for vmid in guests:
         rack.add_guest(vmid=vmid)
@@ -48,7 +48,7 @@ def start_protected(rack: Rack, *guests: int) -> None:
 
 
 def test_a_typo_in_the_file_of_a_protected_guest_is_reported_until_it_is_fixed(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     text = rack.file().text
     rack.put(guest_path("n1", 100), f"{text}\nCores: 2")
@@ -59,7 +59,7 @@ def test_a_typo_in_the_file_of_a_protected_guest_is_reported_until_it_is_fixed(r
 
 @pytest.mark.slow
 def test_a_protected_guest_is_reported_once_its_last_standby_is_unable(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     rack.n2.watchdog = "it has no watchdog"
     assert problems(rack, 2 * inspection.RECHECK) == {}
@@ -70,7 +70,7 @@ def test_a_protected_guest_is_reported_once_its_last_standby_is_unable(rack: Rac
 
 @pytest.mark.slow
 def test_standbys_need_memory_for_all_guests_of_a_node_together(rack: Rack) -> None:
-    start_protected(rack, 100, 101, 102)
+    start_ha_guest(rack, 100, 101, 102)
     supervise(rack)
     rack.n2.memory = rack.n3.memory = 1000
     text = problems(rack, 30)["guest_no_standby"]
@@ -99,7 +99,7 @@ def test_memory_must_suffice_in_any_order_of_restarts(needs: dict, free: dict[st
 @pytest.mark.parametrize(("memory", "owners"), [(1000, ["n2", "n3"]), (100, ["n1", "n2"])])
 def test_restarts_do_not_share_the_same_free_memory(rack: Rack, memory: int, owners: list[str]) -> None:
     """The host counts a guest's memory only once the guest uses it."""
-    start_protected(rack, 100, 102)
+    start_ha_guest(rack, 100, 102)
     supervise(rack)
     rack.n2.memory, rack.n3.memory = 1000, memory
     rack.cut(rack.n1)
@@ -108,7 +108,7 @@ def test_restarts_do_not_share_the_same_free_memory(rack: Rack, memory: int, own
 
 
 def test_a_node_whose_service_is_not_running_is_no_standby(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     rack.n1.supervise()
     assert "n2: clusterd-guests is not running" in problems(rack)["guest_no_standby"]
 
@@ -129,7 +129,7 @@ def test_a_failed_thaw_is_repeated_while_the_copy_goes_on(rack: Rack, monkeypatc
         if len(thaws) == 1:
             raise TimeoutError
 
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     instance, thaws = rack.n1.host.instances[100], []
     mark = instance.folder / quiescing.FROZEN
@@ -138,7 +138,7 @@ def test_a_failed_thaw_is_repeated_while_the_copy_goes_on(rack: Rack, monkeypatc
 
 
 def test_a_protected_guest_that_gets_a_local_disk_is_reported(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     rack.put(guest_path("n1", 100), f"{rack.file().text}\nscsi1: local:100/vm-100-disk-1.raw")
     assert "scsi1 is neither" in problems(rack)["guest_no_standby"]
@@ -174,7 +174,7 @@ def test_a_restriction_prevents_a_start_and_a_move(rack: Rack) -> None:
 
 @pytest.mark.parametrize(("nodes", "owner"), [(("n1", "n2"), "n2"), (("n1", "n3"), "n3"), (("n1",), "n1")])
 def test_a_restart_obeys_a_restriction(rack: Rack, nodes: tuple[str, ...], owner: str) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     rack.put(rule_path(100), Rule(nodes=nodes).text)
     rack.cut(rack.n1)
@@ -188,7 +188,7 @@ RELATIONS = [("together", "n2", "n2"), ("together", "n3", "n3"), ("apart", "n2",
 @pytest.mark.slow
 @pytest.mark.parametrize(("kind", "other", "owner"), RELATIONS)
 def test_a_restart_prefers_the_node_that_breaks_no_rule(rack: Rack, kind: str, other: str, owner: str) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     add_other(rack, other, kind)
     rack.cut(rack.n1)
@@ -198,7 +198,7 @@ def test_a_restart_prefers_the_node_that_breaks_no_rule(rack: Rack, kind: str, o
 
 @pytest.mark.slow
 def test_apart_never_prevents_a_restart(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     supervise(rack)
     add_other(rack, "n2", "apart")
     rack.n3.memory = 1
@@ -228,7 +228,7 @@ def test_guests_that_belong_together_leave_for_the_node_that_has_room_for_both(r
 @pytest.mark.parametrize("allowed", ["n2", "n3"])
 @pytest.mark.parametrize("fails", [False, True])
 def test_guests_that_belong_together_go_where_both_are_allowed(rack: Rack, allowed: str, fails: bool) -> None:
-    start_protected(rack, 100, 101)
+    start_ha_guest(rack, 100, 101)
     rack.put(rule_path(100), Rule(together=(101,)).text)
     rack.put(rule_path(101), Rule(nodes=("n1", allowed), together=(100,)).text)
     supervise(rack)

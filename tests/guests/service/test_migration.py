@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, OutcomeUnknown
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.service.lifecycle import power
 from guests.service.migration.outgoing import MigrationOptions, migrate
 from tests.guests.service.rack import LOCAL, UUID, Rack, raising
@@ -52,20 +52,20 @@ def test_a_stopped_guest_moves_with_its_disk(rack: Rack) -> None:
 
 def test_the_old_disk_of_a_replicated_guest_becomes_its_copy(rack: Rack) -> None:
     rack.add_job("n2")
-    rack.n2.keep_copy()
+    rack.n2.keep_replica()
     start_guest(rack)
     move(rack)
-    assert (rack.n1.disks(), rack.n1.host.copies.get(100).identity) == ({"0.raw.copy": "original"}, UUID)
-    assert (rack.n2.disks(), rack.n2.host.copies.get(100)) == (DISK, None)
+    assert (rack.n1.disks(), rack.n1.host.replicas.get(100).identity) == ({"0.raw.copy": "original"}, UUID)
+    assert (rack.n2.disks(), rack.n2.host.replicas.get(100)) == (DISK, None)
 
 
 def test_the_target_guards_a_protected_guest_before_the_mark_names_it(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     seen = []
-    rack.n2.hooks["launch"] = rack.n2.end_guard
-    rack.n2.daemon.hooks["commit"] = lambda: seen.append((rack.n2.patience(), bool(rack.n2.guard)))
+    rack.n2.hooks["launch"] = rack.n2.end_fencer
+    rack.n2.daemon.hooks["commit"] = lambda: seen.append((rack.n2.grace_period(), bool(rack.n2.fencer)))
     move(rack)
-    assert (seen, rack.mark()) == ([(10, True)], Protection(10, 2))
+    assert (seen, rack.mark()) == ([(10, True)], HaSettings(10, 2))
 
 
 def test_a_protected_guest_does_not_move_to_a_node_without_a_watchdog(rack: Rack) -> None:

@@ -12,7 +12,7 @@ from guests.admin import evacuation
 from guests.admin.session import Session
 from guests.cluster.reports import Trouble
 from guests.service.activity import Busy
-from guests.service.ha.failover import take
+from guests.service.ha.failover import recover
 from guests.service.lifecycle import create_destroy, power
 from tests.guests.service.rack import Node, Rack, raising
 from tests.guests.service.test_migration import DISK, move, outcome, start_guest
@@ -71,7 +71,7 @@ def test_a_takeover_fails_if_maintenance_begins_just_before_its_commit(rack: Rac
     rack.cut(rack.n1)
     rack.n2.daemon.hooks["commit"] = lambda: close(rack, "n2")
     with pytest.raises(Conflict):
-        rack.n2.call(take, "n1", (rack.file().revision, ""))
+        rack.n2.call(recover, "n1", (rack.file().revision, ""))
     assert rack.owner() == "n1"
 
 
@@ -84,7 +84,7 @@ def test_no_guest_is_created_if_maintenance_begins_just_before_the_commit(rack: 
 
 def test_a_protected_guest_is_restarted_on_the_node_that_is_not_in_maintenance(rack: Rack) -> None:
     """It would be n2's turn first."""
-    rack.start_protected()
+    rack.start_ha_guest()
     close(rack, "n2")
     for node in (rack.n2, rack.n3):
         node.supervise()
@@ -168,12 +168,12 @@ def test_a_guest_that_is_only_busy_is_not_stopped(rack: Rack, monkeypatch: pytes
 
     start_guest(rack)
     rack.n1.qemus["100"].shutdown_takes = 1.0
-    monkeypatch.setattr("guests.admin.drain._move_away", refuse)
+    monkeypatch.setattr("guests.admin.drain._migrate_away", refuse)
     assert (begin(rack, "n1", stop=True), rack.n1.condition()) == ([("stays", "n1", True)], "running")
 
 
 def test_a_protected_guest_depends_on_its_last_spare_node(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     for node in rack.nodes:
         node.run(node.host.publish())
     assert rack.n3.run(evacuation.read_dependent(rack.n3.daemon, "n2")) == []

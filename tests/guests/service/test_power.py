@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from clusterd.client import Conflict, Failed, NoQuorum
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.service.lifecycle import power
 from guests.service.lifecycle.create_destroy import destroy
 from tests.guests.service.rack import Rack
@@ -46,9 +46,9 @@ def test_no_second_qemu_starts_beside_one_that_the_service_does_not_know(rack: R
 
 
 def test_a_stop_withdraws_the_promise_to_keep_a_protected_guest_running(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     rack.n1.call(power.stop)
-    assert (rack.n1.condition(), rack.mark()) == ("quit", Protection(10, 0))
+    assert (rack.n1.condition(), rack.mark()) == ("quit", HaSettings(10, 0))
 
 
 def test_the_supervisor_kills_a_guest_that_was_taken_while_its_node_was_cut_off(rack: Rack) -> None:

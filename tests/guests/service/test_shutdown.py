@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clusterd.control.codes import MAX_STOP_RANK, STOP_RANK_KEY
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.service.lifecycle import cold_start, power
 from tests.guests.service.rack import Rack
 from tests.guests.service.test_migration import begin, outcome, start_guest
@@ -61,12 +61,12 @@ def test_a_guest_is_switched_off_when_the_deadline_is_near(rack: Rack) -> None:
 
 def test_a_protected_guest_stays_off_and_marked_as_running(rack: Rack) -> None:
     """So it starts after the next boot."""
-    rack.start_protected()
+    rack.start_ha_guest()
     rack.n1.run(cold_start.start_after_boot(rack.n1.host))
     rack.n1.qemus["100"].shutdown_takes = 1.0
     supervise(rack)
     report(rack, 0, seconds=5)
-    assert (rack.n1.condition(), rack.mark(), rack.n1.host.troubles) == ("powered off", Protection(10, 1), {})
+    assert (rack.n1.condition(), rack.mark(), rack.n1.host.troubles) == ("powered off", HaSettings(10, 1), {})
 
 
 def test_a_migration_is_aborted_before_the_turn_of_its_guest(rack: Rack) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from guests.config.ha_settings import Protection
+from guests.config.ha_settings import HaSettings
 from guests.service import reattach
 from guests.service.lifecycle import power
 from guests.service.migration.incoming import Arrival
@@ -16,7 +16,7 @@ from tests.guests.service.rack import Rack
 def stall_cleanup(rack: Rack) -> FakeQemu:
     qemu = rack.n1.qemus["100"]
     qemu.stalls = "query-jobs"
-    rack.n1.spawn(reattach.recover(rack.n1.host, 100))
+    rack.n1.spawn(reattach.finish_interrupted(rack.n1.host, 100))
     rack.wait(0.1)
     return qemu
 
@@ -26,7 +26,7 @@ def test_a_source_that_has_sent_everything_and_denies_it_is_killed(rack: Rack, c
     def send_everything() -> None:
         rack.n2.qemus["100"].status, rack.n1.qemus["100"].stalls = "paused", command
 
-    rack.start_protected()
+    rack.start_ha_guest()
     rack.n1.supervise()
     rack.n1.hooks["migrate"] = send_everything
     rack.n1.spawn(
@@ -54,7 +54,7 @@ def test_a_busy_qemu_is_killed_if_its_guest_is_elsewhere_and_not_arriving(
 
 
 def test_a_stop_kills_a_qemu_that_keeps_another_operation_waiting(rack: Rack) -> None:
-    rack.start_protected()
+    rack.start_ha_guest()
     qemu = stall_cleanup(rack)
     assert rack.n1.call(power.stop)["changed"]
-    assert (qemu.condition, rack.mark()) == ("killed", Protection(10, 0))
+    assert (qemu.condition, rack.mark()) == ("killed", HaSettings(10, 0))

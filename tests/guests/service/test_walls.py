@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from clusterd.client import ClientError, ConfigRefused
-from guests.cluster.recovery_nodes import read_takers
+from guests.cluster.recovery_nodes import read_recovery_nodes
 from guests.cluster.tree import Guest
 from guests.config.options import Route
 from guests.config.storage import Storages
 from guests.qemu import allow_list, folders
 from guests.service.activity import Caller
-from guests.service.ha.failover import restart_here
+from guests.service.ha.failover import fail_over
 from guests.service.lifecycle import power
 from guests.service.migration import incoming
 from guests.service.replication import updates
@@ -105,17 +105,17 @@ def test_another_node_cannot_replace_the_disk_of_another_guest(rack: Rack, opera
     host, caller = rack.n2.host, Caller(rack.n2.user.call)
     with pytest.raises(ConfigRefused, match="belongs to another guest"):
         if operation == "copy":
-            rack.n2.run(updates.receive_copy(host, caller, offer, {}))
+            rack.n2.run(updates.receive_replica(host, caller, offer, {}))
         else:
             rack.n2.run(incoming.arrive(host, caller, offer, None, ""))
     assert rack.n2.disks() == {"0.raw": "of 100"}
 
 
 def test_changes_are_not_merged_where_a_server_could_forge_the_owner(rack: Rack, monkeypatch) -> None:
-    rack.n2.keep_copy()
-    assert rack.n2.host.copies.can_merge(DISK)
+    rack.n2.keep_replica()
+    assert rack.n2.host.replicas.can_merge(DISK)
     monkeypatch.setattr(folders, "_LOCAL_SYSTEMS", ())
-    assert not rack.n2.host.copies.can_merge(DISK)
+    assert not rack.n2.host.replicas.can_merge(DISK)
 
 
 @pytest.mark.parametrize(
@@ -157,13 +157,13 @@ def test_a_node_that_does_not_allow_the_storage_does_not_take_the_guest(rack: Ra
     allow_only(rack.n2)
     lose_protected_guest(rack)
     with pytest.raises(ClientError, match="has not allowed"):
-        rack.n2.run(restart_here(rack.n2.host, 100))
+        rack.n2.run(fail_over(rack.n2.host, 100))
     for node in (rack.n2, rack.n3):
         node.spawn(allow_list_check.follow(node.host))
         rack.wait(1)
         node.run(node.host.publish())
     guest = Guest(100, "n1", 1, rack.file().text)
-    assert (rack.owner(), rack.n3.run(read_takers(rack.n3.daemon, guest))) == ("n1", ["n3"])
+    assert (rack.owner(), rack.n3.run(read_recovery_nodes(rack.n3.daemon, guest))) == ("n1", ["n3"])
 
 
 def test_a_node_reports_the_storage_that_a_protected_guest_needs(rack: Rack) -> None:

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from clusterd.paths import MAINTENANCE_WINDOW, maintenance_path, sleep_path
-from guests.config.ha_pause import Window
+from guests.config.ha_pause import HaPause
 from tests.sim.clock import Clock
 from tests.sim.guests.machine import SPEED, TICK, Machine
 from tests.sim.guests.service import Service, Task, Then
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from tests.sim.host import SimulatedHost
 
 FIRST = 100
-PATIENCES = (10, 3, 10, 30)  # of the guests, in turn
+GRACE_PERIODS = (10, 3, 10, 30)  # of the guests, in turn
 EVENTS = {"on": 2, "off": 3, "restart": 1, "stall": 2, "service": 2, "guard": 1, "crash": 1, "move": 1}
 RATE = 1.2  # events per second of the run
 CLOSING = {"maintenance": maintenance_path, "sleep": sleep_path}  # the file that keeps guests away from a node
@@ -163,7 +163,7 @@ class Guests:
     def set_maintenance(self, node: NodeId, seconds: int, then: Then | None = None) -> None:
         """Open or replace the cluster's maintenance window on a node. 0 seconds close it."""
         self._log(f"maintenance for {seconds} s is requested at node {node}")
-        self._write(node, MAINTENANCE_WINDOW, Window(seconds, 0).text if seconds else "", then)
+        self._write(node, MAINTENANCE_WINDOW, HaPause(seconds, 0).text if seconds else "", then)
 
     def _write(self, node: NodeId, path: str, text: str, then: Then | None) -> None:
         self.services[node].run(0, self.services[node].write(path, text), then)
@@ -202,7 +202,7 @@ class Guests:
         number, nodes = vmid - FIRST, self._plan.nodes
         service = self.services[self._random.choice(nodes)]
         if self._is_running and service.find(vmid) is None:
-            service.run(0, service.create(vmid, nodes[number % len(nodes)], PATIENCES[number % len(PATIENCES)]))
+            service.run(0, service.create(vmid, nodes[number % len(nodes)], GRACE_PERIODS[number % len(GRACE_PERIODS)]))
             self._clock.after(0.3, self._create, vmid)
 
     def _schedule_evacuations(self) -> None:
@@ -220,7 +220,7 @@ class Guests:
             self._boots[node] = host.boot
             if self._plan.shutdown_at:
                 self.services[node].follow_shutdown()
-            self.machines[node].guard()
+            self.machines[node].fencer()
             self.services[node].supervise()
             self._clock.after(TICK / SPEED, self._tick, node)
 

@@ -31,7 +31,7 @@ WATCHDOG, FENCED = 5.0, 23.0  # guests' seconds after the guard's last sign of l
 class Qemu:
     """A QEMU process. run: None until the guest has run in it. killed: it may still write until it has exited."""
 
-    patience: int
+    grace_period: int
     relaxed_until: float = 0.0
     run: GuestRun | None = None
     killed: bool = False
@@ -117,7 +117,7 @@ class Machine:
         if self.now() >= self._hung_until:
             self._hung_until = min(self.now() + seconds, self._alive + FENCED - TICK)
 
-    def guard(self) -> None:
+    def fencer(self) -> None:
         """Run one round of the guard."""
         now = self.now()
         if now < self._hung_until:
@@ -128,7 +128,7 @@ class Machine:
             self._isolation = Isolation(now)
         self._isolation.on_answer(now, now, has_majority := self.majority_ring() is not None)
         for vmid, qemu in sorted(self.qemus.items()):
-            if self._isolation.must_kill(qemu.patience, qemu.relaxed_until) and not qemu.killed:
+            if self._isolation.must_kill(qemu.grace_period, qemu.relaxed_until) and not qemu.killed:
                 qemu.killed = True
                 self.did["killed"] += 1
                 is_slow = self._random.random() < 0.5 if self.is_slow is None else self.is_slow

@@ -16,8 +16,8 @@ from cfs.tree.state import TreeState
 from clusterd.control.codes import STOP_RANK_KEY
 from clusterd.paths import MAINTENANCE_WINDOW, closing_paths
 from guests.config.guest_file import guest_path
-from guests.config.ha_pause import parse_window
-from guests.config.ha_settings import Protection, parse_protection, protection_path
+from guests.config.ha_pause import parse_pause
+from guests.config.ha_settings import HaSettings, ha_settings_path, parse_ha_settings
 from guests.core import duties
 from guests.core.duties import Duty
 from guests.core.majority import find_quorum_obstacles
@@ -43,7 +43,7 @@ class Guest(NamedTuple):
     vmid: int
     owner: NodeId
     revision: int
-    protection: Protection
+    ha_settings: HaSettings
 
 
 def path_of(node: NodeId, vmid: int) -> str:
@@ -150,7 +150,7 @@ class Service:
                 self.run(vmid, self._end_if_not_here(vmid))
             elif guest.owner != self._me:
                 if self._remaining(guest, now) + duties.turn_delay(vmid, str(self._me), candidates) <= 0:
-                    self.run(vmid, self._take(vmid))
+                    self.run(vmid, self._recover(vmid))
             elif self._must_start(guest):
                 self.run(vmid, self.start(vmid, again=True))
             elif ring and self._next_step(guest):
@@ -186,26 +186,26 @@ class Service:
 
     # -- operations ------------------------------------------------------------------------------------------
 
-    def create(self, vmid: int, node: NodeId, patience: int) -> Task:
+    def create(self, vmid: int, node: NodeId, grace_period: int) -> Task:
         """Create a protected guest that should run on `node`."""
         parts = (
             *self._put(path_of(node, vmid), "\n"),
-            *self._put(protection_path(vmid), Protection(patience, node).text),
+            *self._put(ha_settings_path(vmid), HaSettings(grace_period, node).text),
         )
-        return self._send(self._new(Kind.TRANSACTION, conditions=((protection_path(vmid), 0),), parts=parts))
+        return self._send(self._new(Kind.TRANSACTION, conditions=((ha_settings_path(vmid), 0),), parts=parts))
 
     def start(self, vmid: int, again: bool = False) -> Task:
         """Start a guest. again: only if it should be running."""
         guest, machine = (yield from self._read(vmid)), self._machine
-        if guest is None or guest.owner != self._me or (again and guest.protection.node != self._me):
+        if guest is None or guest.owner != self._me or (again and guest.ha_settings.node != self._me):
             return False
         if vmid in machine.qemus:
             return True
         if (status := machine.status()) is None or find_quorum_obstacles(status):
             return False
-        if not (yield from self._commit(guest, Protection(guest.protection.patience, self._me))):
+        if not (yield from self._commit(guest, HaSettings(guest.ha_settings.grace_period, self._me))):
             return False
-        qemu = machine.qemus[vmid] = Qemu(guest.protection.patience)
+        qemu = machine.qemus[vmid] = Qemu(guest.ha_settings.grace_period)
         yield from self._sleep()
         guest = yield from self._read(vmid)
         if guest is not None and guest.owner == self._me and machine.resume(vmid, qemu):
@@ -219,8 +219,8 @@ class Service:
         if guest is None or guest.owner != self._me or not self._machine.majority_ring():
             return False
         self._machine.end(vmid)
-        node = to if guest.protection.node else 0
-        return (yield from self._commit(guest, Protection(guest.protection.patience, node), to))
+        node = to if guest.ha_settings.node else 0
+        return (yield from self._commit(guest, HaSettings(guest.ha_settings.grace_period, node), to))
 
     def plan_restart(self) -> Task:
         """Plan a restart of the daemon, and wait until the guard is relaxed."""
@@ -241,7 +241,7 @@ class Service:
             return self._send(self._new(Kind.DELETE, path))
         return self._send(self._new(Kind.TRANSACTION, parts=self._put(path, text)))
 
-    def _take(self, vmid: int) -> Task:
+    def _recover(self, vmid: int) -> Task:
         asked = self._machine.now()
         guest = yield from self._read(vmid)
         yield from self._sleep()
@@ -249,10 +249,10 @@ class Service:
         if guest is None or self._remaining(guest, asked) > 0:
             return False
         yield from self._sleep()
-        if not (yield from self._commit(guest, Protection(guest.protection.patience, self._me), self._me)):
+        if not (yield from self._commit(guest, HaSettings(guest.ha_settings.grace_period, self._me), self._me)):
             return False
         self.did["taken"] += 1
-        self.did["taken despite a mark"] += bool(guest.protection.relaxed)
+        self.did["taken despite a mark"] += bool(guest.ha_settings.relaxed)
         return (yield from self.start(vmid))
 
     def _change_mark(self, vmid: int) -> Task:
@@ -261,11 +261,11 @@ class Service:
             return False
         ring, qemu = machine.majority_ring(), machine.qemus.get(vmid) or Qemu(0)
         qemu.relaxed_until = step.before
-        if step.protection is not None:
+        if step.ha_settings is not None:
             yield from self._sleep()
-            if not (yield from self._commit(guest, step.protection)):
+            if not (yield from self._commit(guest, step.ha_settings)):
                 return False
-            self.did["marked" if step.protection.relaxed else "given up"] += 1
+            self.did["marked" if step.ha_settings.relaxed else "given up"] += 1
         if ring is None or machine.majority_ring() != ring:
             return False
         qemu.relaxed_until = step.after
@@ -285,38 +285,38 @@ class Service:
             return
         text, revision = self._file(MAINTENANCE_WINDOW)
         absent = [node["id"] for node in status["nodes"] if node["id"] not in status["quorum"]["members"]]
-        machine.planned = machine.planned.with_window(revision, parse_window(text).seconds, machine.now(), absent)
+        machine.planned = machine.planned.with_pause(revision, parse_pause(text).seconds, machine.now(), absent)
         if machine.majority_ring():
             machine.planned = machine.planned.with_majority(self._host.process_number, machine.now())
 
     def _must_start(self, guest: Guest) -> bool:
         machine, qemu = self._machine, self._machine.qemus.get(guest.vmid)
         planned = machine.planned if guest.vmid in machine.started else PlannedWork()
-        return duties.find_duty(guest.protection, self._me, qemu.patience if qemu else None, planned) is Duty.START
+        return duties.find_duty(guest.ha_settings, self._me, qemu.grace_period if qemu else None, planned) is Duty.START
 
     def _remaining(self, guest: Guest, now: float) -> float:
         machine = self._machine
-        ring = machine.majority_ring() if guest.protection.node == guest.owner else None
-        self._absences.on_protection(guest.vmid, guest.protection, machine.now())
-        return self._absences.remaining(guest.vmid, guest.protection, machine.planned, now, ring)
+        ring = machine.majority_ring() if guest.ha_settings.node == guest.owner else None
+        self._absences.on_ha_settings(guest.vmid, guest.ha_settings, machine.now())
+        return self._absences.remaining(guest.vmid, guest.ha_settings, machine.planned, now, ring)
 
     def _next_step(self, guest: Guest) -> Step | None:
-        if (guest.owner, guest.protection.node) != (self._me, self._me):
+        if (guest.owner, guest.ha_settings.node) != (self._me, self._me):
             return None
         qemu = self._machine.qemus.get(guest.vmid)
         return self._machine.planned.next_step(
-            guest.protection, qemu.relaxed_until if qemu else None, self._machine.now()
+            guest.ha_settings, qemu.relaxed_until if qemu else None, self._machine.now()
         )
 
     # -- the tree --------------------------------------------------------------------------------------------
 
     def find(self, vmid: int) -> Guest | None:
         """Return a guest from this node's own tree, which may be out of date."""
-        text, revision = self._file(protection_path(vmid))
-        protection = parse_protection(text, revision)
+        text, revision = self._file(ha_settings_path(vmid))
+        ha_settings = parse_ha_settings(text, revision)
         for node in self._nodes:
-            if protection is not None and (revision := self._file(path_of(node, vmid))[1]):
-                return Guest(vmid, node, revision, protection)
+            if ha_settings is not None and (revision := self._file(path_of(node, vmid))[1]):
+                return Guest(vmid, node, revision, ha_settings)
         return None
 
     def _tree(self) -> TreeState | None:
@@ -332,10 +332,10 @@ class Service:
         """Read a guest linearizably."""
         return self.find(vmid) if (yield self._host.socket.catch_up) else None
 
-    def _commit(self, guest: Guest, protection: Protection, to: NodeId = 0) -> Task:
+    def _commit(self, guest: Guest, ha_settings: HaSettings, to: NodeId = 0) -> Task:
         """Write a guest's protection, and touch or move its file, unless one of the two has changed."""
-        path, mark = path_of(guest.owner, guest.vmid), protection_path(guest.vmid)
-        conditions = [(path, guest.revision), (mark, guest.protection.revision)]
+        path, mark = path_of(guest.owner, guest.vmid), ha_settings_path(guest.vmid)
+        conditions = [(path, guest.revision), (mark, guest.ha_settings.revision)]
         parts = [self._new(Kind.SET_TIME, path)]
         if to:
             conditions += [(closing, 0) for closing in closing_paths(f"n{to}")]
@@ -343,7 +343,7 @@ class Service:
                 self._put(path_of(to, guest.vmid), "")[0],
                 self._new(Kind.RENAME, path, to=path_of(to, guest.vmid)),
             ]
-        parts += self._put(mark, protection.text)
+        parts += self._put(mark, ha_settings.text)
         return self._send(self._new(Kind.TRANSACTION, conditions=tuple(conditions), parts=tuple(parts)))
 
     def _put(self, path: str, text: str) -> tuple[Operation, Operation]:

@@ -61,7 +61,7 @@ def assert_unnoticed(s: StoryCluster) -> None:
 def is_marked(s: StoryCluster) -> bool:
     guest = s.guests.services[2].find(100)
     assert guest is not None
-    return bool(guest.protection.relaxed)
+    return bool(guest.ha_settings.relaxed)
 
 
 @pytest.mark.any_user
