@@ -32,7 +32,6 @@ class Flag(IntFlag):
     WAITING:       the node is waiting for all nodes (votequorum's wait_for_all_status).
     FIRST:         the node has been alone since it started.
     DEVICE_SHARED: the node has received the quorum device's vote, and that vote counts for all members of its ring.
-                   Older versions ignore this flag.
     """
 
     NONE = 0

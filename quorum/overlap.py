@@ -107,7 +107,7 @@ def objection(
 def is_too_much(objections: Iterable[str]) -> bool:
     """Return True if a member has refused a change because it must be made in smaller steps.
 
-    Members send each other their objections only as sentences, so TOO_MUCH must keep the words of version 0.3.0.
+    Members send each other their objections only as sentences, so TOO_MUCH must keep the words of version 0.4.0.
     """
     return any(TOO_MUCH in one for one in objections)  # fixed format
 

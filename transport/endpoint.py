@@ -7,8 +7,9 @@ Sending:   submit -> Totem (packs messages into frames while it holds the token)
 If a frame is too large for some paths, it is split into pieces that fit the smallest of those paths. Each frame is
 therefore encrypted at most twice: once for sending whole, and once for sending in pieces.
 
-Normally the frame is encrypted first and then split into a batch of datagrams, called a train. If a peer's version does
-not support trains, or frames were lost recently, the frame is split first. Each fragment is then encrypted separately.
+Normally the frame is encrypted first and then split into a batch of datagrams, called a train. If a peer has not yet
+announced trains in a ping, or frames were lost recently, the frame is split first. Each fragment is then encrypted
+separately.
 """
 
 from __future__ import annotations

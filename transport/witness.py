@@ -106,8 +106,8 @@ class WitnessAnswer:
 
     record:     the arbiter's record for the store history that this node has reported; empty if there is none.
     wait:       seconds until the arbiter reconsiders its vote; 0 if it is waiting for an event.
-    can_write:  True if the arbiter's disk works. None if the arbiter has just started or runs version 0.3.0.
-    has_record: True if `record` is on the arbiter's disk and belongs to the reported history. None for version 0.3.0.
+    can_write:  True if the arbiter's disk works. None if the arbiter has just started.
+    has_record: True if `record` is on the arbiter's disk and belongs to the reported history. None if unknown.
     origin:     identifies the store history in the arbiter's record of this cluster; NO_RING if there is no record. It
                 may differ from the history that this node has reported.
     """

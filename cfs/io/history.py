@@ -190,10 +190,7 @@ class History:
             self._writes = None
 
     def close(self) -> None:
-        """Write the collected changes and the backlog to the database, then close the database. This call blocks.
-
-        The backlog is not left for the next start, because an older version of clusterd would ignore it.
-        """
+        """Write the collected changes and the backlog to the database, then close the database. This call blocks."""
         self.stop()
         self.flush()
         self._run(partial(self._record_backlog, seconds=_CLOSING))

@@ -32,21 +32,20 @@ def waits_for_barrier(me: NodeId, members: tuple[NodeId, ...], has_arbiter: bool
 
 
 def read_marks(states: Mapping[NodeId, bytes]) -> dict[NodeId, Mark]:
-    """Decode each member's `LogRank.majority` from the synchronization barrier. Older clusterd versions send none."""
+    """Decode each member's `LogRank.majority` from the synchronization barrier. Malformed ones are omitted."""
     marks: dict[NodeId, Mark] = {}
     for node, state in states.items():
         try:
             marks[node] = decode_mark(state)
         except WireError:
-            continue  # this member is treated like one of an earlier version
+            continue
     return marks
 
 
 def shorten(report: Report, shown: Mapping[NodeId, Mark], primary: Primary) -> Report:
     """Return the report without the parts that no member needs.
 
-    shown: the result of `read_marks`. A member that is missing from `shown` cannot read a report without node
-           lists. If there is such a member, the report keeps its lists.
+    shown: the result of `read_marks`. If a member is missing from `shown`, the report keeps its lists.
     """
     members = frozenset(primary.members)
     known = {

@@ -6,8 +6,7 @@
 The measuring node repeats its request until it receives a reply. If a path did not work, it sends the request once more
 at the end. Only the other node's counts can show in which direction the packets were lost.
 
-Messages may be lost, and older versions ignore them. Their first byte distinguishes them from the messages of
-clusterd/reconfig/catchup.py.
+Messages may be lost. Their first byte distinguishes them from the messages of clusterd/reconfig/catchup.py.
 """
 
 from __future__ import annotations

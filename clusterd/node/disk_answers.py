@@ -2,7 +2,7 @@
 
 A backup makes all disks slow at once, and a disk that nobody uses cannot complain. So while one member's disk is
 unavailable, the others probe theirs, and publish the status value KEY, which changes with each answer. A member that
-does not, such as one of version 0.3.0, is never taken to be healthy.
+does not is never taken to be healthy.
 """
 
 from __future__ import annotations

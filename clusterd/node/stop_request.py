@@ -1,7 +1,7 @@
 """Defines the message with which a member asks itself or another node to stop.
 
-The message is delivered in order, on its own channel, which older versions of clusterd ignore. The target node then
-leaves the ring cleanly, as after SIGTERM. Layout: u8 version, u16 node, text reason.
+The message is delivered in order, on its own channel. The target node then leaves the ring cleanly, as after SIGTERM.
+Layout: u8 version, u16 node, text reason.
 """
 
 from __future__ import annotations

@@ -94,8 +94,6 @@ class Timeouts(Service):
             return "set by totem.token"
         if config.transport.totem.token > self.choice.token:
             return "set by totem.token_coefficient"
-        if old := self._links.old_peers(now):
-            return f"fixed while {config.name_of(old[0])} runs an older version"
         chosen = f"adaptive: {describe_choice(self.choice, config.name_of)}"
         if behind := self._reconfig.agreement.members_below(self.choice.token):
             return f"{chosen}; not in effect until {config.name_of(behind[0])} has saved it to its disk"
@@ -109,7 +107,7 @@ class Timeouts(Service):
         late = max((time for peer, time in round_trips.items() if peer not in self._links.reachable()), default=0.0)
         estimate = timeout_policy.estimate_rotation(list(round_trips.values()))
         rotation = estimate if self._commits_failed.has_grown(srp.stats.commits_failed, now) else srp.rotation
-        return self._find_shortfall(late, rotation, measured_need(round_trips, estimate), now)
+        return self._find_shortfall(late, rotation, measured_need(round_trips, estimate))
 
     def slow_peers(self, now: float) -> set[NodeId]:
         """Return the peers that answer, but are no members because the network is slower than the timeouts."""
@@ -121,19 +119,19 @@ class Timeouts(Service):
     def shortfall_with(self, round_trips: list[float], now: float) -> Shortfall | None:
         """Return why a host with these round trips to the members could not join their ring, or None if it could."""
         need = timeout_policy.joining_need(round_trips, self._known_rotation)
-        return self._find_shortfall(max(round_trips), self._known_rotation + min(round_trips) / 2, need, now)
+        return self._find_shortfall(max(round_trips), self._known_rotation + min(round_trips) / 2, need)
 
     def token_with(self, round_trips: list[float], now: float) -> float:
         """Return the token timeout that the cluster would use after a host with these round trips has joined."""
         need = timeout_policy.joining_need(round_trips, self._known_rotation)
         present = self._context.active_config.config.transport.totem.token
-        return min(need.token, LONGEST_TOKEN) if need.least > present and self._may_choose(now) else present
+        return min(need.token, LONGEST_TOKEN) if need.least > present and self._may_choose else present
 
-    def _find_shortfall(self, round_trip: float, rotation: float, need: Need, now: float) -> Shortfall | None:
+    def _find_shortfall(self, round_trip: float, rotation: float, need: Need) -> Shortfall | None:
         config = self._context.active_config.config
-        most = (with_chosen_token(config, LONGEST_TOKEN) if self._may_choose(now) else config).transport
+        most = (with_chosen_token(config, LONGEST_TOKEN) if self._may_choose else config).transport
         ping_timeout = max(link.ping_timeout for link in most.links.values())
-        can_choose = need.least <= LONGEST_TOKEN and not self._links.old_peers(now)
+        can_choose = need.least <= LONGEST_TOKEN
         if round_trip >= ping_timeout:
             return Shortfall("a round trip", round_trip, "ping", ping_timeout, None if can_choose else need.token)
         if rotation + most.totem.hold >= most.totem.token:
@@ -142,8 +140,9 @@ class Timeouts(Service):
             )
         return None
 
-    def _may_choose(self, now: float) -> bool:
-        return self._context.active_config.config.timing.is_chosen and not self._links.old_peers(now)
+    @property
+    def _may_choose(self) -> bool:
+        return self._context.active_config.config.timing.is_chosen
 
     @property
     def _known_rotation(self) -> float:
@@ -155,7 +154,7 @@ class Timeouts(Service):
     def expect_host(self, round_trips: list[float], now: float) -> float:
         """Have the timeouts raised for a host with these round trips to the members. Return the one to wait for."""
         need = timeout_policy.joining_need(round_trips, self._known_rotation)
-        if not self._may_choose(now):
+        if not self._may_choose:
             return 0.0
         self.policy.keep(need, now)
         return min(need.least, LONGEST_TOKEN)
@@ -163,7 +162,7 @@ class Timeouts(Service):
     # -- choosing --------------------------------------------------------------------------------------------
 
     def next_timeout(self) -> float | None:
-        is_needed = self._context.active_config.config.timing.is_chosen or self._kept.exclusion > 0
+        is_needed = self._may_choose or self._kept.exclusion > 0
         return self.due + SLACK if is_needed and self._context.endpoint.running else None
 
     def handle_timeout(self, now: float) -> None:
@@ -175,7 +174,7 @@ class Timeouts(Service):
         if self._offered.rank > self._kept.timeouts.rank:
             self._propose(self._offered, now)
         stalls = self._links.take_stalls()
-        if not self._may_choose(now):
+        if not self._may_choose:
             return
         round_trips, token = self._links.round_trips(now), self._kept.timeouts.token
         self.policy.on_stalls(stalls, token, now)

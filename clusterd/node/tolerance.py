@@ -22,7 +22,7 @@ from quorum.device.types import Algorithm
 from quorum.device.witness import judge
 from quorum.messages import Flag
 from quorum.what_if import Numbers, QuorumForecast, Ring
-from transport.ids import NO_RING, NodeId
+from transport.ids import NodeId
 from transport.witness import Reason, WitnessAnswer
 
 ARBITER = 0
@@ -131,15 +131,12 @@ class TolerancePredictor:
     def would_write_without_failed_disks(self) -> bool:
         """Return True if the cluster could write once the members with failed disks have left the ring (give_way.py).
 
-        This is only an estimate. An arbiter running version 0.3.0 does not report the state of its disk, so that disk
-        is assumed to work.
+        This is only an estimate.
         """
         node, store, arbiter = self._node, self._node.replica.forecast(held_up=True), self._arbiter()
         quorum = node.votequorum.status()
         if store is None or store.stores.ring != quorum.verdict.ring_id:
             return False
-        if arbiter is not None and (answer := arbiter.answer) is not None and answer.has_record is None:
-            arbiter = replace(arbiter, answer=replace(answer, can_write=True, has_record=answer.record.ring != NO_RING))
         numbers = self._numbers()
         facts = quorum, node.active_config.config.quorum, store, arbiter, numbers
         if facts != self._without_disks[0]:

@@ -45,7 +45,7 @@ from transport.service import Multicast
 LEAST_EXCLUSION = 0.030
 """The shortest exclusion time in seconds. Lower values in reports are ignored."""
 EXCLUSION_REPORT_TIMEOUT = 1.0
-"""Seconds after which members that have not reported a changed exclusion time are assumed to run an older version."""
+"""Seconds after a change of this node's exclusion time until a new ring forms, if the members' times still differ."""
 _DEADLINE = 10.0
 _VERSION = 1
 _NOT_QUORATE = "cannot vote on changes without quorum"
@@ -112,10 +112,7 @@ class ExclusionTimes:
 
 @dataclass(frozen=True, slots=True)
 class ReformRing:
-    """A request to form a new ring, so that members running older versions report their exclusion timeout.
-
-    Those versions report the timeout only when a ring forms.
-    """
+    """A request to form a new ring, in which all members report their exclusion times again."""
 
 
 @dataclass(slots=True)
@@ -166,7 +163,7 @@ class Agreement:
         self._log = log
         self._members: tuple[NodeId, ...] = ()
         self._ring_seq = 0
-        self._recording: frozenset[NodeId] = frozenset()  # members that record their agreements on disk
+        self._recording: frozenset[NodeId] = frozenset()  # members whose barrier reports describe their records
         self._receipt = self._saved_receipt = 0
         self._change: _Change | None = None
         self._expected_sender: tuple[NodeId, int] | None = None  # the node that will send the active text; its version
@@ -478,7 +475,7 @@ class Agreement:
         if self._doubts.resolve(reports, self.version, self._members):
             self.write_records()
         self._propose_again()
-        self._recording = frozenset(node for node, report in reports.items() if report.records)
+        self._recording = frozenset(reports)
         same = [node for node, report in reports.items() if report.version == version]
         if reports[self._me].version > version:
             self._log.warning(

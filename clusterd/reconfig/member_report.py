@@ -3,10 +3,7 @@
 A report is big-endian (see MemberReport for the meaning of the fields):
 
     u8 format version (1), u64 config_version, u8 `was_active`, 32-byte digest of the configuration text,
-    u32 exclusion time in milliseconds, u64 cluster key generation
-
-Newer versions of clusterd append:
-
+    u32 exclusion time in milliseconds, u64 cluster key generation,
     u64 `since`, u8 number of changes in doubt (prepared.py)
     for each of these changes: 16-byte id, u64 config_version, 32-byte digest
     u8 store level, u8 trial state
@@ -33,11 +30,10 @@ class MemberReport:
     was_active: True if the member had quorum, and its configuration was the cluster's active one.
     exclusion:  seconds after which the member may exclude an unresponsive node.
     outside:    the newest cluster key generation that a removed node may hold.
-    records:    True if the member records agreed changes on disk (see prepared.py).
-    since:      the sequence number of the first ring that these records cover.
+    since:      the sequence number of the first ring that the member's records cover (prepared.py).
     held:       change id -> (version, digest) of each change that the member voted for without learning the outcome.
     level:      the highest store level that the member supports (cfs/limits.py).
-    trial:      the state of the member's configuration trial; None if its clusterd does not support trials.
+    trial:      the state of the member's configuration trial.
     """
 
     version: int
@@ -45,11 +41,10 @@ class MemberReport:
     digest: bytes
     exclusion: float
     outside: int
-    records: bool
     since: int
     held: Mapping[bytes, tuple[int, bytes]]
-    level: int = 1
-    trial: TrialState | None = None
+    level: int
+    trial: TrialState
 
 
 def encode(
@@ -82,13 +77,11 @@ def decode(blob: bytes) -> MemberReport | None:
         return None
     version, was_active, digest = reader.u64(), bool(reader.u8()), reader.raw(32)
     exclusion, outside = reader.u32() / 1000, reader.u64()
-    if not reader.left:
-        return MemberReport(version, was_active, digest, exclusion, outside, False, 0, {})
     since = reader.u64()
     held = {reader.raw(16): (reader.u64(), reader.raw(32)) for _ in range(reader.u8())}
-    level = reader.u8() if reader.left else 1
-    trial = TrialState(min(reader.u8(), TrialState.KEPT)) if reader.left else None
-    return MemberReport(version, was_active, digest, exclusion, outside, True, since, held, level, trial)
+    level = reader.u8()
+    trial = TrialState(min(reader.u8(), TrialState.KEPT))
+    return MemberReport(version, was_active, digest, exclusion, outside, since, held, level, trial)
 
 
 def active_version(reports: Mapping[NodeId, MemberReport]) -> tuple[int, list[NodeId]]:

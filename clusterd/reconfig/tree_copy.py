@@ -3,7 +3,7 @@
 The file differs from the active configuration in these cases:
 - `clusterctl config reload` has activated a new configuration;
 - the tree has no copy yet;
-- an older version of clusterd wrote the file;
+- the tree still has a file that a version before 0.4.0 wrote;
 - a node requested a change through the tree (tree_requests.py), but failed before writing the file.
 
 One member then writes the file: the lowest-numbered one that has both the active configuration and the current store

@@ -199,7 +199,7 @@ class Trial:
     def on_synchronized(self, states: Mapping[NodeId, TrialState], running: Set[NodeId], now: float) -> None:
         """Reconcile the trial state with that of the other members after the synchronization barrier.
 
-        states:  the trial states of the members that support trials.
+        states:  the trial states of the members that have reported one.
         running: the members that have the active configuration.
         """
         self._participants = running & states.keys()

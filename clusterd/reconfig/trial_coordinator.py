@@ -48,7 +48,7 @@ class TrialCoordinator:
         self._events = context.events
         self._log = context.log
         self._members: tuple[NodeId, ...] = ()
-        self._without_trials: tuple[NodeId, ...] = ()  # members whose clusterd does not support trials
+        self._unreported: tuple[NodeId, ...] = ()  # members without a readable report at the last barrier
         self._texts: dict[NodeId, bytes] = {}  # SHA-256 of each member's text at the last barrier
         self._active: tuple[TransportConfig, Resolve] = active_config.config.transport, active_config.resolve
         self._deferred: list[ReconfigEvent] = []  # events to report after the configuration that causes them
@@ -176,9 +176,9 @@ class TrialCoordinator:
             return "it changes only the votes of the quorum device"  # in steps of one vote, which should be fast
         if not config.confirm:
             return "totem.confirm is 0"
-        if self._without_trials:
-            old = ", ".join(config.name_of(node) for node in self._without_trials)
-            return f"clusterd on {old} is too old to support rollbacks"
+        if self._unreported:
+            names = ", ".join(config.name_of(node) for node in self._unreported)
+            return f"this node cannot read the configuration report of {names}"
         return ""
 
     def _end(self, before: ClusterConfig, config: ClusterConfig) -> None:
@@ -219,11 +219,9 @@ class TrialCoordinator:
 
         running: the members that have the active configuration.
         """
-        self._without_trials = tuple(
-            node for node in self._members if node not in reports or reports[node].trial is None
-        )
+        self._unreported = tuple(node for node in self._members if node not in reports)
         self._texts = {node: report.digest for node, report in reports.items()}
-        states = {node: report.trial for node, report in reports.items() if report.trial is not None}
+        states = {node: report.trial for node, report in reports.items()}
         own, active = reports.get(self._me), max((reports[node].version for node in running), default=0)
         if own is not None and own.version >= active:  # otherwise this node is about to adopt the active text
             if own.version > active and self.trial.set_aside(now):

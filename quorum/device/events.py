@@ -81,7 +81,7 @@ class EnrollReply:
     It contains either the cluster's certificate and the CA certificate in PEM format, or the reason for a refusal.
 
     date:  the current Unix time on the arbiter's host, in seconds.
-    stage: the enrollment stage from the request. Arbiters that do not support stages omit it.
+    stage: the enrollment stage from the request.
     """
 
     date: float

@@ -4,19 +4,9 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant
 
-COMMIT = "transport/totem/commit.py"
 TOLERANCE = "clusterd/node/tolerance.py"
 
 MUTANTS: list[Mutant] = [
-    Mutant(
-        "route-for-the-former-version",
-        COMMIT,
-        " if views.follow_routes.issuperset(members) else members",
-        "",
-        "L1",
-        "A member of the former version gets a commit token with a route, and drops it.",
-        harness="story:test_a_node_of_the_former_version_is_passed_by_id",
-    ),
     Mutant(
         "route-by-own-sites",
         "transport/totem/recovery.py",
@@ -59,7 +49,7 @@ MUTANTS: list[Mutant] = [
         "crossings <= 2 * len(groups)",
         "O7",
         "The order of the ids is kept although it enters a site twice.",
-        where=lambda plan: plan.sites.places.startswith("ABAB") and not plan.sites.former,
+        where=lambda plan: plan.sites.places.startswith("ABAB"),
     ),
     Mutant(
         "site-by-its-votes",

@@ -221,16 +221,6 @@ MUTANTS: list[Mutant] = [
         harness="story:test_the_timeouts_stay_long_enough_for_a_far_node_that_is_off",
     ),
     Mutant(
-        "chosen-beside-an-old-version",
-        SERVICE,
-        ".timing.is_chosen and not self._links.old_peers(now)",
-        ".timing.is_chosen",
-        "L10",
-        "The timeouts are raised although a member cannot follow.",
-        harness="test:clusterd/reconfig/test_timeout_policy.py::"
-        "test_nothing_is_raised_beside_a_version_with_fixed_timeouts",
-    ),
-    Mutant(
         "fencing-shortens-the-timeout",
         "clusterd/compat/fencing.py",
         "max(TOKEN_MS, round(config.transport.totem.token * 1000) - added)",

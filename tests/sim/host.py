@@ -33,7 +33,7 @@ from tests.sim.network import Address, address_of
 from tests.sim.restored import RestoredNode
 from tests.sim.small_files import NoFiles, SmallFiles
 from tests.sim.storage import Storage, operation_id
-from tests.sim.tap import check_claims, tap, tap_former_version
+from tests.sim.tap import check_claims, tap
 from tests.sim.trace import NodeLog
 from tests.sim.world import World
 from tests.transport.totem import evs
@@ -143,8 +143,6 @@ class SimulatedHost:
         world.history.processes.append(self.process)
         world.trace.line(world.clock.now, self.me, f"process {self.process_number} starts")
         tap(node, self.me, self.process, world.clock, world.trace)
-        if former := world.recipe.plan.sites.former:
-            tap_former_version(node, self.me, former)
         if self.on_start is not None:
             self.on_start(node)
         if not world.history.in_memory:

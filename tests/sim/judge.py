@@ -140,7 +140,7 @@ class Judge:
                 and node.endpoint.srp.members[0] == host.me
             ):
                 sites = node.active_config.config.transport.sites
-                checked += routes.check(cluster.clock.now, node.endpoint.srp.route, sites, cluster.plan.sites.former)
+                checked += routes.check(cluster.clock.now, node.endpoint.srp.route, sites)
         return checked
 
     def _check_verdicts(self) -> None:

@@ -1,4 +1,4 @@
-"""Draws the sites of a run: where the machines are, and which of them have another idea of that, or none."""
+"""Draws the sites of a run: where the machines are, and which of them have another idea of that."""
 
 from __future__ import annotations
 
@@ -21,13 +21,11 @@ class Sites:
     places:     a letter for each node. With a small letter, the node is at that site, but the file does not say so.
     round_trip: seconds that are added between two sites.
     mistaken:   nodes that use random sites, whatever the configuration says.
-    former:     nodes that form rings as version 0.3.0 does.
     """
 
     places: str = ""
     round_trip: float = 0.0
     mistaken: tuple[NodeId, ...] = ()
-    former: tuple[NodeId, ...] = ()
 
     def _letter(self, node: NodeId) -> str:
         return self.places[node - 1] if 0 < node <= len(self.places) else "a"
@@ -52,11 +50,10 @@ class Sites:
         """Return the sites of the nodes that have a new number, in the same order."""
         places = "".join(letter for node, letter in enumerate(self.places, 1) if node in number)
         mistaken = tuple(number[node] for node in self.mistaken if node in number)
-        return Sites(places, self.round_trip, mistaken, tuple(number[node] for node in self.former if node in number))
+        return Sites(places, self.round_trip, mistaken)
 
     def __str__(self) -> str:
-        odd = (("mistaken about them", self.mistaken), ("of the former version", self.former))
-        text = "".join(f", {what}: {' '.join(map(str, nodes))}" for what, nodes in odd if nodes)
+        text = f", mistaken about them: {' '.join(map(str, self.mistaken))}" if self.mistaken else ""
         return f"; sites {self.places}, {self.round_trip * 1000:g} ms apart{text}" if self.places else ""
 
 
@@ -72,8 +69,9 @@ def draw(random: Random, nodes: tuple[NodeId, ...]) -> Sites:
     letters = [names[at % len(names)] if in_turn else random.choice(names) for at in range(len(nodes))]
     places = "".join(letter.lower() if random.random() < 0.08 else letter for letter in letters)
     mistaken = tuple(node for node in nodes if random.random() < 0.2)
-    former = (random.choice(nodes),) if random.random() < 0.25 else ()
-    return Sites(places, random.choice((0.0, 0.002, 0.008)), mistaken, former)
+    if random.random() < 0.25:  # unused draws, which keep the round trips of the stored seeds
+        random.choice(nodes)
+    return Sites(places, random.choice((0.0, 0.002, 0.008)), mistaken)
 
 
 def draw_changes(random: Random, sites: Sites, first: float, last: float) -> tuple[Action, ...]:

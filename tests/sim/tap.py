@@ -14,8 +14,6 @@ from tests.sim.trace import Trace
 from tests.transport.totem import evs
 from transport.events import ConfigurationChange, Delivery
 from transport.ids import NodeId
-from transport.totem.joins import FOLLOWS_ROUTES, CommitToken
-from transport.totem.messages import COMMIT, JOIN
 
 CHANNELS = {SYNC: "barrier", QUORUM: "quorum", STORE: "store", GROUPS: "group", CONFIG: "configuration"}
 MARK = 8  # bytes at the end of each message that identify it
@@ -57,18 +55,6 @@ def tap(node: Node, me: NodeId, process: Process, clock: Clock, trace: Trace) ->
 
     next_event = replace_method(endpoint, "next_event", tapped_event)
     submit = replace_method(endpoint, "submit", tapped_submit)
-
-
-def tap_former_version(node: Node, me: NodeId, former: tuple[NodeId, ...]) -> None:
-    """Let the nodes in `former` form rings as version 0.3.0 does: it neither sends nor reads anything about routes."""
-
-    def tapped_receive(sender: NodeId, frame: bytes, now: float) -> None:
-        if frame[0] == JOIN and (sender in former or me in former):
-            frame = bytes((JOIN, frame[1] & ~FOLLOWS_ROUTES)) + frame[2:]
-        if not (frame[0] == COMMIT and me in former and CommitToken.decode(frame).by_site):
-            receive(sender, frame, now)
-
-    receive = replace_method(node.endpoint.srp, "receive", tapped_receive)
 
 
 def queued(process: Process) -> frozenset[bytes]:

@@ -323,7 +323,6 @@ def test_a_rewritten_dataclass_behaves_the_same() -> None:
 def test_methods_replaced_by_the_simulator_can_be_replaced() -> None:
     """TAPPED lists exactly the methods that are replaced in a started process, and each still works."""
     plan = next(plan for seed in range(0x1000, 0x1100) if (plan := draw(seed, 1)[0]).settings.durability != "memory")
-    plan = replace(plan, sites=replace(plan.sites, former=(1,)))
     host = Cluster(plan, plan.random("run"), Trace()).hosts[1]
     host.start()
     assert host.node is not None

@@ -160,7 +160,7 @@ class Links:
     def _on_pong(self, peer: NodeId, path: Path, pong: packets.Pong, now: float) -> None:
         before = _snapshot(path)
         self._peers[peer].watch.on_answer(pong.awake, now - self._awake_since, self._config.totem.token / 2, now)
-        sent_at = path.on_pong(pong.id, now, NEVER if pong.awake is None else pong.awake)
+        sent_at = path.on_pong(pong.id, now, pong.awake)
         if sent_at is None:
             self.stats.pongs_ignored += 1
         elif pong.ring_id != NO_RING:
@@ -314,10 +314,6 @@ class Links:
             if now - path.round_trip_at < _RECENT:
                 found[peer] = max(found.get(peer, 0.0), path.round_trip.value)
         return found
-
-    def old_peers(self, now: float) -> list[NodeId]:
-        """Return the peers that answer, and whose version has fixed timeouts."""
-        return [n for n, peer in self._peers.items() if peer.watch.is_old and now - peer.watch.answered_at < _RECENT]
 
     def take_stalls(self) -> list[Stall]:
         """Return the longest stall of each peer since the last call."""

@@ -43,8 +43,8 @@ class Ping:
 
     id:           unique on the sender's path.
     receiving:    the sender receives the peer's pings on this link.
-    has_counters: the id contains the counters used by restore_detector.py. Older versions send arbitrary ids.
-    opens_trains: the sender can decrypt TRAIN datagrams. Older versions drop them.
+    has_counters: the id contains the counters used by restore_detector.py.
+    opens_trains: the sender can decrypt TRAIN datagrams.
     """
 
     id: int
@@ -64,16 +64,16 @@ class Pong:
     id:      the id of the ping.
     ring_id: the ring reported by the replying node. The pong renews the quorum lease of the node that sent the ping
              only if that node is in the same ring (docs/reference/guarantees.md, Q4).
-    awake:   seconds for which the replying process has been running without a pause, up to 25.4. Older versions do not
-             report it.
+    awake:   seconds for which the replying process has been running without a pause, up to 25.4.
     """
 
     id: int
     ring_id: RingId
-    awake: float | None = None
+    awake: float = 0.0
 
     def encode(self) -> bytes:
-        ring, awake = self.ring_id, 0 if self.awake is None else 1 + int(min(254.0, 10 * max(0.0, self.awake)))
+        ring = self.ring_id
+        awake = 1 + int(min(254.0, 10 * max(0.0, self.awake)))
         return _PONG.pack(PONG, awake, self.id, ring.seq, ring.rep, ring.incarnation)
 
 
@@ -112,7 +112,7 @@ def decode(payload: bytes) -> Ping | Pong | Probe | ProbeAck:
         return Ping(number, bool(flags & _RECEIVING), bool(flags & _HAS_COUNTERS), bool(flags & _OPENS_TRAINS))
     if kind == PONG and size == _PONG.size:
         _, awake, number, seq, rep, incarnation = _PONG.unpack(payload)
-        return Pong(number, RingId(seq, rep, incarnation), (awake - 1) / 10 if awake else None)
+        return Pong(number, RingId(seq, rep, incarnation), max(0, awake - 1) / 10)
     if kind == PROBE and size >= _PROBE.size:
         _, _, number, declared = _PROBE.unpack_from(payload)
         return Probe(number, declared)

@@ -388,7 +388,7 @@ class Path:
             self.ping_now(now)
         self._try_up(now)
 
-    def on_pong(self, number: int, now: float, awake: float = NEVER) -> float | None:
+    def on_pong(self, number: int, now: float, awake: float) -> float | None:
         """Handle the authenticated reply to ping `number`.
 
         awake: seconds for which the peer has been running without a pause.

@@ -32,27 +32,26 @@ class StallWatch:
     """Watches the answers of one peer.
 
     answered_at: when the last answer arrived, whether in time or not.
-    is_old:      True if the peer's version does not report its pauses. Such a version has fixed timeouts.
     longest:     the longest stall since the caller has set this to None.
     """
 
-    __slots__ = ("_peer", "_usual", "answered_at", "is_old", "longest")
+    __slots__ = ("_peer", "_usual", "answered_at", "longest")
 
     def __init__(self, peer: NodeId) -> None:
         self._peer = peer
         self._usual = inf
         self.answered_at = -inf
-        self.is_old = False
         self.longest: Stall | None = None
 
-    def on_answer(self, theirs: float | None, ours: float, usual: float, now: float) -> None:
+    def on_answer(self, theirs: float, ours: float, usual: float, now: float) -> None:
         """Record a pong.
 
-        theirs, ours: seconds for which the peer and this process have been running without a pause; None if unknown.
+        theirs, ours: seconds for which the peer and this process have been running without a pause.
         usual:        the longest time until the next answer that is not a stall.
         """
         silence = now - self.answered_at
-        is_stall = theirs is not None and self._usual < silence <= min(theirs, ours)
+        is_stall = self._usual < silence <= min(theirs, ours)
         if is_stall and (self.longest is None or silence > self.longest.seconds):
             self.longest = Stall(self._peer, self.answered_at, now)
-        self.answered_at, self._usual, self.is_old = now, usual, theirs is None
+        self.answered_at = now
+        self._usual = usual

@@ -4,8 +4,7 @@ This matters because cluster data is sent in trains. Each round sends a train, f
 same size as those in the train. If only the single datagram is answered in several rounds, the path drops trains. A
 round without any answer is ignored, because the other host may just be busy.
 
-To test the return path, the other host sends its answers as a train. Older versions answer one by one, which leaves the
-result for the return path unknown.
+To test the return path, the other host sends its answers as a train.
 """
 
 from __future__ import annotations
@@ -77,5 +76,5 @@ class TrainTest:
             self._single_answered = True
             return
         self.is_done = True
-        if not (self.back and kind == SIZE_ANSWER):  # otherwise, an older version runs there
+        if not (self.back and kind == SIZE_ANSWER):  # a single answer says nothing about trains
             self.passed = True

@@ -20,8 +20,7 @@ PREFIX = bytes((FIRST_BYTE,))
 
 COUNT, COUNT_ANSWER, SIZE, SIZE_ANSWER, TRAIN_ANSWER = 1, 2, 3, 4, 5
 """The kinds of datagrams. Many small COUNT requests measure latency and loss. A SIZE request tests whether a datagram
-of its size passes. Its answer is a TRAIN_ANSWER if several answers were requested as a train. Older versions ignore
-this wish and send a SIZE_ANSWER for each request."""
+of its size passes. Its answer is a TRAIN_ANSWER if several answers were requested as a train."""
 
 _HEAD = struct.Struct("!BBH8sIIII")
 _SIGNATURE = 16

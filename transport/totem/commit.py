@@ -76,16 +76,8 @@ def issue_commit_token(ctx: RingContext, views: Views, clique: tuple[NodeId, ...
         offer = views.offers.get(node)
         entries.append(Entry(node, views.incarnation(node), offer.stamp if offer is not None else 0))
     ctx.stats.commits += 1
-    route = plan_route(ctx, views, clique)
+    route = choose_route(clique, ctx.sites)
     return CommitToken(RingId(seq, ctx.me, ctx.incarnation), 0, entries, () if route == clique else route)
-
-
-def plan_route(ctx: RingContext, views: Views, members: tuple[NodeId, ...]) -> tuple[NodeId, ...]:
-    """Return the route that this node, as the representative, gives to a ring of these members.
-
-    It is the order of the ids if any member can follow no other. Each member has reported that with its offer.
-    """
-    return choose_route(members, ctx.sites) if views.follow_routes.issuperset(members) else members
 
 
 def matches_offer(token: CommitToken, me: NodeId, clique: tuple[NodeId, ...], views: Views) -> bool:

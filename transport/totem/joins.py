@@ -21,7 +21,7 @@ from transport.ids import MAX_RING_MEMBERS, NO_RING, NodeId, RingId
 from transport.totem.messages import COMMIT, JOIN, pack_ring, unpack_ring
 
 GATHERING = 1
-FOLLOWS_ROUTES = 2
+_FOLLOWS_ROUTES = 2  # always set: version 0.4.0 uses routes only if all members set it
 _HEAD = struct.Struct("!BBHQBB")
 _ROW = struct.Struct("!BIIIHHBB")
 _KNOWN = 1
@@ -33,7 +33,7 @@ VOTES_MAX = 0xFFFF
 calculation does not."""
 _SEQ_MAX = 1 << 62
 _EXCLUSIONS = (0.0, *(0.01 * 2 ** (step / 16) for step in range(254)))
-"""The seconds of T_excl that the values 1 to 255 of an entry's byte `filled` stand for. Version 0.3.0 writes 1."""
+"""The seconds of T_excl that the values 1 to 255 of an entry's byte `filled` stand for."""
 _ODD = bytes(char & 1 for char in range(256))  # maps the characters "0" and "1" to the bytes 0 and 1
 
 
@@ -75,9 +75,8 @@ class View:
 class Join:
     """A join message, which carries its sender's view of the cluster and the ring members that it proposes.
 
-    max_seq:        the highest ring seq the sender has seen.
-    clique:         sorted ids of the proposed members, or of the current members if the sender is not gathering.
-    follows_routes: the sender accepts a commit token with a route. Version 0.3.0 drops it as malformed.
+    max_seq: the highest ring seq the sender has seen.
+    clique:  sorted ids of the proposed members, or of the current members if the sender is not gathering.
     """
 
     sender: NodeId
@@ -85,7 +84,6 @@ class Join:
     max_seq: int
     clique: tuple[NodeId, ...]
     views: dict[NodeId, View]
-    follows_routes: bool = False
 
     def encode(self, now: float) -> bytes:
         """Encode the join message.
@@ -109,7 +107,7 @@ class Join:
 
         rings = sorted({v.ring for v in self.views.values()} | {v.primary for v in self.views.values()})
         index_of = {ring: i for i, ring in enumerate(rings)}
-        flags = (GATHERING if self.gathering else 0) | (FOLLOWS_ROUTES if self.follows_routes else 0)
+        flags = (GATHERING if self.gathering else 0) | _FOLLOWS_ROUTES
         out = Writer().u8(JOIN).u8(flags).u16(self.sender).u64(self.max_seq)
         out.u8(len(ids)).u8(len(rings))
         for node in ids:
@@ -175,7 +173,7 @@ class Join:
         if sender not in views:
             raise WireError("join: the sender's own row is missing")
         clique = tuple(sorted(_decode_bitmap(ids, clique_bits)))
-        return cls(sender, bool(flags & GATHERING), max_seq, clique, views, bool(flags & FOLLOWS_ROUTES))
+        return cls(sender, bool(flags & GATHERING), max_seq, clique, views)
 
 
 @dataclass(slots=True)

@@ -19,7 +19,7 @@ from math import inf
 from transport.errors import WireError
 from transport.events import ConfigurationChange
 from transport.ids import NO_RING, NodeId, RingId
-from transport.totem.commit import Commit, issue_commit_token, matches_offer, plan_route
+from transport.totem.commit import Commit, issue_commit_token, matches_offer
 from transport.totem.context import Installed, RingContext
 from transport.totem.exclusion import Echoes, ExclusionTime
 from transport.totem.gather import SUSPENSION_MAX, Gather, SuspendedNodes
@@ -29,6 +29,7 @@ from transport.totem.merge_detection import MergeDetection
 from transport.totem.operational import Operational
 from transport.totem.recovery import Recovery, is_contradictory, make_entry
 from transport.totem.ring_seq_reserve import RingSeqReserve
+from transport.totem.route import choose_route
 from transport.totem.stats import Send
 from transport.totem.views import Views
 
@@ -176,7 +177,7 @@ class Membership:
         views[ctx.me] = own
         clique = self.phase.clique if isinstance(self.phase, Gather) else self.members
         clique = tuple(node for node in clique if node in ctx.nodes)
-        return Join(ctx.me, gathering, max(self.reserve.seen, self._attempted_seq), clique, views, follows_routes=True)
+        return Join(ctx.me, gathering, max(self.reserve.seen, self._attempted_seq), clique, views)
 
     def other_nodes(self) -> tuple[NodeId, ...]:
         return tuple(node for node in sorted(self.ctx.nodes) if node != self.ctx.me)
@@ -588,7 +589,7 @@ class Membership:
         if isinstance(phase, Gather):
             return
         route = phase.route if isinstance(phase, Commit) else phase.ring.route
-        if route[0] == self.ctx.me and route != plan_route(self.ctx, self.views, tuple(sorted(route))):
+        if route[0] == self.ctx.me and route != choose_route(tuple(sorted(route)), self.ctx.sites):
             self.enter_gather("the sites of the nodes have changed", now)
 
     def gather_if_token_lost(self, now: float) -> bool:

@@ -277,7 +277,7 @@ class Srp:
     def _weight(self) -> int:
         """This node's weight in the choice of a new ring: its votes, minus one while it is unable to work.
 
-        The condition is not sent as a separate flag, because nodes running older versions would not relay the flag.
+        The condition is not sent as a separate flag, because version 0.4.0 would not relay the flag.
         """
         return max(0, self._ctx.nodes[self._ctx.me] - self._impaired)
 

@@ -55,7 +55,6 @@ class Views:
         "_last_clique",
         "_started_at",
         "duplicated",
-        "follow_routes",
         "me",
         "offers",
         "own",
@@ -69,8 +68,6 @@ class Views:
         self.own = View(incarnation, min(birth, _BIRTH_MAX), 0, frozenset(), votes, NO_RING, NO_RING, False, now)
         self.table: dict[NodeId, View] = {}
         self.offers: dict[NodeId, Offer] = {}
-        self.follow_routes = {me}
-        """The nodes whose last own join message had the flag `follows_routes`."""
         self.duplicated = False
         """True if another machine has used this node's identity since this node was last in a ring with others."""
         self._started_at = now
@@ -91,7 +88,6 @@ class Views:
         """Delete all stored reports about a node that is no longer configured."""
         for known in (self.table, self.offers, self._last, self._candidates, self._births):
             known.pop(node, None)
-        self.follow_routes.discard(node)
         self.version += 1
 
     def merge(self, join: Join, nodes: dict[NodeId, int], now: float) -> bool:
@@ -111,10 +107,6 @@ class Views:
         self._candidates.pop(sender, None)
         reported.received_at = now
         self._store(sender, reported)
-        if join.follows_routes:
-            self.follow_routes.add(sender)
-        else:
-            self.follow_routes.discard(sender)
         if join.gathering:
             incarnations = tuple(self._reported_incarnation(join, node) for node in join.clique)
             self.offers[sender] = Offer(join.clique, incarnations, reported.incarnation, reported.stamp, now)

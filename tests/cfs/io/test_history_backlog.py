@@ -190,7 +190,6 @@ async def test_the_backlog_is_deleted_with_the_history(recorder: Recorder) -> No
 
 
 async def test_a_clean_stop_leaves_no_backlog(recorder: Recorder) -> None:
-    """An older version would neither record nor delete it."""
     flood(recorder)
     recorder.history.close()
     assert (recorded(recorder), waiting(recorder)) == (recorder.state.revision, [])

@@ -92,7 +92,7 @@ def test_the_work_for_a_report_does_not_grow_with_the_number_of_nodes():
 
 @pytest.mark.parametrize("seed", range(40))
 def test_short_reports_choose_like_full_ones(seed: int):
-    """The choice is the same with rolled-back and lost stores, different lists, and members of an earlier version."""
+    """The choice is the same with rolled-back and lost stores, different lists, and members that show no mark."""
     random, reports = Random(seed), full_reports(7)
     for node, report in reports.items():
         known = {other: (A, 10 + other + (random.random() < 0.04)) for other in range(1, 9) if other != node}
@@ -121,8 +121,8 @@ def test_a_large_ring_sends_short_reports():
     assert attempt.result is not None
 
 
-def test_a_member_of_an_earlier_version_gets_the_lists():
-    """An earlier version refuses a report without lists. It shows no mark, so all marks about it are sent too."""
+def test_a_member_without_a_mark_gets_the_lists():
+    """If a member shows no mark, the lists and all marks about that member are sent."""
     cluster = Cluster(1, LARGE, start=False)
     cluster.earlier_version = {3}
     for node in cluster.nodes:

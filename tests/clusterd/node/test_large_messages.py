@@ -60,14 +60,14 @@ def test_a_large_message_is_one_train() -> None:
     assert key.counter - before < 10  # the others are tokens
 
 
-def test_older_peers_get_fragments(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peers_that_have_not_announced_trains_get_fragments(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the flag in their pings, no TRAIN datagram is sent."""
     make_ping = Path.make_ping
 
-    def old_ping(path: Path, address: tuple[str, int], now: float) -> Ping:
+    def plain_ping(path: Path, address: tuple[str, int], now: float) -> Ping:
         return replace(make_ping(path, address, now), opens_trains=False)
 
-    monkeypatch.setattr(Path, "make_ping", old_ping)
+    monkeypatch.setattr(Path, "make_ping", plain_ping)
     assert WatchedCluster().send() == 0
 
 

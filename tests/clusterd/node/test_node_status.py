@@ -70,7 +70,7 @@ def test_large_values_do_not_delay_the_ring() -> None:
 
 
 def test_messages_on_an_unknown_channel_are_counted_and_ignored() -> None:
-    """A node of an older version counts messages on channels that it does not support, and ignores them."""
+    """A node counts messages on channels that it does not support, and ignores them."""
     memory = MemoryCluster(2)
     memory.run(2.0)
     old = memory.hosts[2].node

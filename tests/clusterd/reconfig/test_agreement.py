@@ -298,8 +298,8 @@ def test_a_longer_exclusion_time_counts_once_all_members_have_reported_it():
     assert not any(isinstance(event, ReformRing) for event in ring.nodes[1].events)
 
 
-def test_members_of_an_older_version_cause_a_new_ring():
-    """Members of an older version report their exclusion time only when a new ring forms."""
+def test_exclusion_times_that_still_differ_cause_a_new_ring():
+    """Only node 1 changes its exclusion time."""
     ring = Ring(1, 2)
     node = ring.nodes[1]
     node.sync_exclusions({n: other.sync_state() for n, other in ring.nodes.items()})

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-from unittest.mock import Mock
-
 import pytest
 
 from clusterd.config.schema import NodeSelector, load_config, with_chosen_token
-from clusterd.node.timeouts import Timeouts
 from clusterd.reconfig.timeout_policy import QUIET, Need, TimeoutPolicy, measured_need
 from clusterd.records import prepared
 from clusterd.records.timeout_choice import MAX_LOWERINGS, Cause, TimeoutChoice
@@ -95,12 +92,6 @@ def test_a_member_that_needs_the_timeout_repeats_it_in_time() -> None:
     need = measured_need({2: 0.5}, 0.0)
     assert quorate().decide(RAISED, need, False, QUIET / 2) == TimeoutChoice(0, 3.0, Cause.ROUND_TRIP, 0.5, 2)
     assert stall(quorate(), QUIET / 2, 1.6, RAISED, costly=False) == 3.0
-
-
-@pytest.mark.parametrize("old, least", [([], 4.0), ([3], 0.0)])
-def test_nothing_is_raised_beside_a_version_with_fixed_timeouts(old: list[int], least: float) -> None:
-    context = Mock(**{"endpoint.links.old_peers.return_value": old, "endpoint.srp.rotation": 0.0})
-    assert Timeouts(context, Mock(), Mock(), prepared.PreparedChanges(7), 0.0).expect_host([1.0], 0.0) == least
 
 
 def test_a_chosen_timeout_acts_like_the_key_but_never_replaces_it() -> None:

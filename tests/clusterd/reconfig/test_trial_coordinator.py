@@ -231,15 +231,15 @@ def test_trials_can_be_disabled() -> None:
     assert change_config(memory, config_text(3, version=3, totem=SLOWEST)) == [] and versions(memory) == [3, 3, 3]
 
 
-def test_a_member_of_an_older_version_prevents_trials(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A change is final if a member's clusterd does not support trials, and the reason names that member."""
+def test_a_member_with_an_unreadable_report_prevents_trials(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The change is final, and the reason names that member."""
     memory = MemoryCluster(3)
-    old = memory.hosts[2].node.agreement
-    state = old.sync_state
-    monkeypatch.setattr(old, "sync_state", lambda: state()[:-1], raising=True)
+    agreement = memory.hosts[2].node.agreement
+    state = agreement.sync_state
+    monkeypatch.setattr(agreement, "sync_state", lambda: state()[:-1], raising=True)
     memory.run(3.0)
     change_config(memory, config_text(3, version=2, totem=SLOWER))
-    assert memory.hosts[1].node.trial_coordinator.no_trial_reason.startswith("clusterd on n2 is too old")
+    assert memory.hosts[1].node.trial_coordinator.no_trial_reason.endswith("report of n2")
     assert versions(memory) == [2, 2, 2]
 
 

@@ -435,15 +435,15 @@ def test_the_number_of_changes_in_doubt_is_limited() -> None:
         world[1].core.propose(ChangeKind.CONFIG, text(9, (1, 2)))
 
 
-def test_a_member_of_an_older_version_is_not_a_holder() -> None:
-    """A member whose clusterd does not record its votes is not listed among the holders of a change."""
+def test_a_member_with_an_unreadable_report_is_not_a_holder() -> None:
+    """Nothing is known about its records, so it is not listed among the holders of a change."""
     world = World(1, 2, 3)
     world.seq = 1
     world.members = (1, 2, 3)
     for n in (1, 2, 3):
         world[n].core.on_configuration((1, 2, 3), RingId(1, 1))
     blobs = {n: world[n].core.sync_state() for n in (1, 2, 3)}
-    blobs[2] = blobs[2][:-9]  # the report of an older version ends after the cluster key
+    blobs[2] = blobs[2][:-1]
     for n in (1, 2, 3):
         world[n].core.on_verdict(True)
         world[n].core.sync_activate(blobs)

@@ -73,7 +73,7 @@ class World(AbstractCluster):
         self.arbiter_returns = inf
         self.clients = 0
         self.disks_lost = 0
-        self.needs_lease = seed % 2 == 0  # nodes of version 0.3.0 report their ring without one
+        self.needs_lease = seed % 2 == 0  # the arbiter must also be safe if nodes report without one
 
     # --- time --------------------------------------------------------------------------------------------------------
 

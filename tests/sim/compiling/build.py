@@ -17,7 +17,7 @@ from tests.sim.compiling.sources import sources
 TAPPED = {
     "": ("LOCK_TIMEOUT",),
     "Endpoint": ("next_event", "submit"),
-    "Srp": ("receive", "set_progress"),
+    "Srp": ("set_progress",),
     "Votequorum": (
         "beat",
         "cancel_wait_for_all",

@@ -186,7 +186,7 @@ def test_a_paused_node_does_not_continue_with_an_empty_arbiter(story: Story) -> 
 
 @pytest.mark.slow
 def test_a_node_without_a_lease_reports_no_ring(story: Story) -> None:
-    """An arbiter of version 0.3.0 would take the report for proof that both nodes are together."""
+    """Its ring may no longer exist, so the report would wrongly say that both nodes are together."""
     s = with_arbiter(story)
     outlive_the_record(s)
     s.stage.hosts[2].resume()

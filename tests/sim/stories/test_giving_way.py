@@ -296,7 +296,7 @@ def test_storage_that_hangs_for_both_nodes_costs_no_ring(story: Story) -> None:
 
 @full
 def test_a_disk_that_does_not_complain_is_not_taken_for_a_working_one(story: Story) -> None:
-    """Node 2 behaves like one of version 0.3.0."""
+    """Node 2 publishes no answers of its disk."""
     s = with_arbiter(story)
     s._running(2).give_way._answers.update = lambda *_: None  # type: ignore[method-assign]
     s.hang_disk(1)
@@ -391,7 +391,7 @@ def test_a_node_that_is_away_does_not_delay_the_rings_of_the_others(story: Story
 
 @full
 def test_a_node_that_gives_way_in_vain_tries_less_and_less_often(story: Story) -> None:
-    """Each attempt costs both nodes their quorum. The prediction is made wrong, as an older arbiter could make it."""
+    """Each attempt costs both nodes their quorum. The test makes the prediction wrong."""
     s = with_arbiter(story)
     s.arbiter.kill()
     s._running(1).give_way._would_help = lambda: True

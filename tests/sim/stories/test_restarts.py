@@ -125,13 +125,13 @@ def test_the_announcement_of_the_leave_is_lost(story: Story) -> None:
 
 @full
 def test_a_node_that_does_not_stand_by(story: Story) -> None:
-    """That is version 0.3.0. The rest of the lease suffices for an arbiter with an ordinary disk."""
+    """Its messages are lost. The rest of the lease suffices for an arbiter with an ordinary disk."""
     s = with_arbiter(story)
     s.lose(lambda m: m.kind == STANDBY, times=None)
     with s.unnoticed_by(1):
         s.leave(2)
         s.run(0.7)
-        assert not is_running(s, 2)  # nor does it wait long for a member of that version
+        assert not is_running(s, 2)  # nor does it wait long for an answer
         s.formed(2)
 
 

@@ -95,16 +95,6 @@ def test_nodes_that_disagree_follow_the_lowest(story: Story) -> None:
 
 
 @pytest.mark.slow
-def test_a_node_of_the_former_version_is_passed_by_id(story: Story) -> None:
-    s = story(5, sites=Sites("ABABA", 0.03, former=(5,)))
-    s.formed()
-    assert s.routes() == {(1, 2, 3, 4, 5)}
-    s.leave(5)
-    s.settled([1, 2, 3, 4])
-    assert s.routes() == {(1, 3, 2, 4)}
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("room", [(1, 3), pytest.param((2, 4), marks=pytest.mark.full)])
 def test_two_rooms_and_an_arbiter_lose_either_room(story: Story, room: tuple[NodeId, ...]) -> None:
     s = with_arbiter(story, 4, sites=Sites("ABAB", 0.03))

@@ -51,16 +51,7 @@ def test_a_stall_counts_once_it_is_over_and_only_on_all_links() -> None:
     assert [(stall.peer, stall.seconds) for stall in net.links[1].take_stalls()] == [(2, pytest.approx(1.1, abs=0.12))]
 
 
-def test_a_pong_without_its_senders_time_is_from_an_older_version() -> None:
-    net = up_net()
-    assert net.links[1].old_peers(net.now) == []
-    net.links[1].receive(2, 0, net.links_of(2, 0), Pong(1, RING).encode(), 56, net.now)
-    assert net.links[1].old_peers(net.now) == [2]
-
-
-@pytest.mark.parametrize("awake, byte, read", [(None, 0, None), (0.0, 1, 0.0), (1.29, 13, 1.2), (1e9, 255, 25.4)])
-def test_a_pong_never_overstates_how_long_its_sender_has_run(
-    awake: float | None, byte: int, read: float | None
-) -> None:
+@pytest.mark.parametrize("awake, byte, read", [(0.0, 1, 0.0), (1.29, 13, 1.2), (1e9, 255, 25.4)])
+def test_a_pong_never_overstates_how_long_its_sender_has_run(awake: float, byte: int, read: float) -> None:
     data = Pong(1, RING, awake).encode()
     assert (data[1], decode(data)) == (byte, Pong(1, RING, read))

@@ -59,7 +59,7 @@ def test_a_late_pong_proves_nothing() -> None:
     links = net.links[1]
     net.start(1)
     number = int.from_bytes(net.log[0][2].payload[2:10], "big")
-    links.receive(2, 0, address(2, 0), Pong(number, RING).encode(), 56, net.now + TIMEOUT + 0.01)
+    links.receive(2, 0, address(2, 0), Pong(number, RING, awake=25.0).encode(), 56, net.now + TIMEOUT + 0.01)
     assert links.stats.pongs_ignored == 1 and links.next_event() is None
     assert net.row(1, 2, 0).latency_s is None
 

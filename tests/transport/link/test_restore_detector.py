@@ -77,8 +77,8 @@ def test_links_report_each_detection() -> None:
     assert not net.events_of(2, RestoreSuspected)
 
 
-def test_pings_of_older_versions_are_ignored() -> None:
-    """Pings of older versions, with any id and no flag, are ignored by the detection."""
+def test_pings_without_counters_are_ignored() -> None:
+    """Without the flag, the id of a ping means nothing to the detection."""
     net = up_net()
     for number in range(64):
         ping = Ping((100 + number) << 32 | 0xFFFFFF, True)

@@ -121,16 +121,16 @@ def test_lost_trains_are_found_in_each_direction(there: bool, back: bool, loss: 
         assert (found.trains_there, found.trains_back, found.mtu_there) == (there, back, 1500), seed
 
 
-def test_an_older_version_sends_no_trains(monkeypatch: pytest.MonkeyPatch):
-    """An older version answers each request on its own, so nothing is known about trains on the return path."""
-    monkeypatch.setattr(Listener, "_add_to_train", lambda self, run, request, answer: [as_older_version(answer)])
+def test_single_answers_prove_no_trains(monkeypatch: pytest.MonkeyPatch):
+    """If each request is answered on its own, nothing is known about trains on the return path."""
+    monkeypatch.setattr(Listener, "_add_to_train", lambda self, run, request, answer: [as_single_answer(answer)])
     found = Wires().measure()
     assert (found.trains_there, found.trains_back, found.mtu_back) == (True, None, 1500)
     found = Wires(Direction(train=1400)).measure()
     assert (found.trains_there, found.trains_back, found.mtu_back) == (False, None, 1500)
 
 
-def as_older_version(answer: bytes) -> bytes:
+def as_single_answer(answer: bytes) -> bytes:
     probe = Probe.decode(answer)
     probe.kind = SIZE_ANSWER
     return Secret(SECRET).sign(probe.encode(len(answer)))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
+from dataclasses import replace
 
 import pytest
 
@@ -115,7 +116,7 @@ def test_join_bytes() -> None:
     """A join has the bytes documented in docs/internals/totem-protocol.md, with ages in hundredths of a second."""
     data = join(10.0).encode(10.0)
     assert data.hex() == (
-        "03" "01" "0001" "0000000000000063" "03" "02" "0001" "0002" "02bc" "03"
+        "03" "03" "0001" "0000000000000063" "03" "02" "0001" "0002" "02bc" "03"
         + "00" * 14 + RING_HEX
         + "01" "0000000b" "00000008" "00000005" "0000" "0001" "01" "00" "06"
         "03" "00000016" "00000009" "00000006" "0096" "0003" "01" "01" "01"
@@ -203,7 +204,11 @@ def test_a_commit_token_rounds_the_exclusion_time_down(seconds: float) -> None:
     assert 0.95 * seconds < CommitToken.decode(sent.encode()).entries[0].exclusion <= seconds
 
 
-def test_an_entry_of_the_previous_version_has_no_exclusion_time() -> None:
-    """That version writes 1 for every filled entry."""
+def test_every_join_announces_that_its_sender_follows_routes() -> None:
+    """Without bit 1 of the flags, a representative of version 0.4.0 would ignore the sites."""
+    assert [replace(join(0.0), gathering=gathering).encode(0.0)[1] for gathering in (False, True)] == [2, 3]
+
+
+def test_a_filled_entry_without_an_exclusion_time_has_the_value_1() -> None:
     data = commit().encode()
     assert (data[31], CommitToken.decode(data).entries[0].exclusion) == (1, 0.0)

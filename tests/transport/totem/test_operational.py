@@ -137,7 +137,7 @@ def test_a_sender_of_large_messages_lets_the_others_release_them() -> None:
 
 
 def test_large_messages_arrive_if_all_reports_are_lost() -> None:
-    """The sender then waits for the token, as it does for members of an earlier version."""
+    """The sender then waits for the token."""
     net = ring_of(3)
     rest_token_at(net, 2)
     net.drop = lambda a, b, kind, frame: kind == "progress"
