@@ -8,7 +8,7 @@ from pathlib import Path
 from clusterd.cli.declare import GLOBAL_OPTIONS, HELP, VERSION, Command, Group
 from clusterd.cli.help import parameters, usage
 from clusterd.cli.manual_pages import EXIT_STATUSES
-from clusterd.cli.root import ALIASES, ROOT
+from clusterd.cli.root import PVECM_WORDS, ROOT
 
 PAGE = Path(__file__).resolve().parent.parent / "docs/reference/commands.md"
 HEAD = """# Commands
@@ -25,6 +25,9 @@ RENAMED = [
     ("maintenance off", "`ha resume`"),
     ("guest take 100 --from n1 --use-copy", "`guest recover 100 --from n1 --use-replica`"),
     ("guest screen 100", "`guest vnc 100`"),
+    ("restart", "`node restart`"),
+    ("set totem.token 3000", "`config set totem.token 3000`"),
+    ("reload", "`config reload`"),
 ]
 
 
@@ -70,13 +73,13 @@ def section(command: Command, level: str, shared: list[tuple[str, str]], first_u
 
 
 def generate() -> str:
-    renamed = [(old, f"`{new}`") for old, new in ALIASES.items() if ":" not in new]
+    of_pvecm = [(word, f"`{command}`") for word, command in PVECM_WORDS.items()]
     shared = shared_rows()
     first_use: dict[str, str] = {}
     blocks = [HEAD, bullets(parameters((*GLOBAL_OPTIONS, HELP, VERSION))), SHARED, bullets(shared)]
     blocks += [block for child in ROOT.children() for block in section(child, "##", shared, first_use)]
     blocks += ["## Exit status", bullets(list(EXIT_STATUSES))]
-    blocks += ["## Words of version 0.3", "All of them still work. These are now called differently:", bullets(renamed)]
+    blocks += ["## Words of pvecm", "If you know `pvecm`, you can use its words for these commands:", bullets(of_pvecm)]
     blocks += ["## Words of version 0.4.0", "These still work, but the help shows only the new ones:", bullets(RENAMED)]
     return "\n\n".join(filter(None, blocks)) + "\n"
 

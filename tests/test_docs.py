@@ -160,7 +160,7 @@ def test_pages_that_the_code_names_exist() -> None:
 
 
 def test_pages_use_no_old_command_words() -> None:
-    """The aliases of version 0.3 appear only in the release notes and in the reference of the commands."""
+    """Aliases appear only in the release notes and in the reference of the commands."""
     pages = [page for page in PAGES if page.name not in ("release-notes.md", "commands.md")]
     assert [one for page in pages for one in commands(page.read_text()) if one.split()[0] in ALIASES] == []
 

@@ -64,6 +64,6 @@ def test_every_suggested_command_parses() -> None:
     assert {command: problem for command in commands if (problem := problem_with(command))} == {}
 
 
-@pytest.mark.parametrize("command", ["recovr", "guest recover 1 --frm 1", "delnode --force", "undo now-please"])
+@pytest.mark.parametrize("command", ["recovr", "guest recover 1 --frm 1", "delnode --force", "config undo now-please"])
 def test_a_wrong_command_is_found(command: str) -> None:
     assert problem_with(command)

@@ -97,10 +97,13 @@ def _no_command(context: click.Context, group: Group, word: str | None, rest: li
 
 def _suggest_command(group: Group, word: str, rest: list[str]) -> str:
     """Return a "did you mean" suffix with a whole command, or "". An alias is shown by its current name."""
-    from clusterd.cli.suggestions import suggest
+    from clusterd.cli.suggestions import find_by_synonym, suggest
 
+    subgroups = {name: member for name, member in group.members.items() if isinstance(member, Group)}
+    subcommands = [f"{name} {member}" for name, subgroup in subgroups.items() for member in subgroup.members]
     current = {alias: words for alias, words in group.aliases.items() if ":" not in words}
-    if (near := suggest(word, [*group.all_members(), *current])) is None:
+    near = find_by_synonym(word, subcommands) or suggest(word, [*group.all_members(), *current])
+    if near is None:
         return ""
     near = current.get(near, near)
     if rest and isinstance(below := group.members.get(near) or group.find(near), Group):

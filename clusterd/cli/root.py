@@ -86,7 +86,6 @@ COMMANDS: dict[str, str | Group] = {
             "set": ".link.set:set_",
             "remove": ".link.remove:remove",
         },
-        aliases={"change": "set"},
     ),
     "arbiter": Group(
         "Manage the arbiter, which breaks ties between nodes.",
@@ -186,23 +185,17 @@ COMMANDS: dict[str, str | Group] = {
     ),
 }
 
-ALIASES = {
-    "nodes": "node list",
-    "join-token": "node invite",
-    "delnode": "node remove",
-    "restart": "node restart",
-    "add": "join",
-    "links": "link list",
-    "check-network": "link check",
-    "qdevice": "arbiter",
+PVECM_WORDS = {"add": "join", "delnode": "node remove", "nodes": "node list", "qdevice": "arbiter"}
+"""The words that users of pvecm know, and the commands that they run."""
+
+ALIASES = PVECM_WORDS | {
+    "maintenance": "ha",  # its name in 0.4.0
+    "restart": "node restart",  # called by the maintainer script of the Debian package of 0.4.0
+    # The first line of /etc/corosync/corosync.conf names these two (compat/listener/config_copy.py).
     "set": "config set",
-    "undo": "config undo",
     "reload": "config reload",
-    # These take other arguments than their successors, so they have functions of their own.
-    "set-votes": ".node.set:set_votes",
-    "set-address": ".node.set:set_address",
 }
-"""The words of version 0.3 that the help no longer shows. Scripts use them, so they must keep working."""
+"""Words that work, but that the help does not show."""
 
 
 class _Root(Group):
@@ -214,4 +207,4 @@ class _Root(Group):
         return self.members | extensions.entry_points("commands")
 
 
-ROOT = _Root("Inspect and change a cluster and its files.", COMMANDS, ALIASES | {"maintenance": "ha"})  # as in 0.4.0
+ROOT = _Root("Inspect and change a cluster and its files.", COMMANDS, ALIASES)

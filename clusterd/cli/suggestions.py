@@ -12,7 +12,10 @@ _MEANT = {
     "nodes": "list ls members member hosts peers",
     "doctor": "health check diagnose verify",
     "events": "watch monitor follow",
-    "join-token": "invite",
+    "node invite": "invite join-token",
+    "node set": "set-votes set-address",
+    "link list": "links",
+    "link check": "check-network",
     "api-token": "token tokens api-tokens apitoken",
     "guest": "vm vms guests qemu machine",
     "user": "users account",
@@ -23,6 +26,7 @@ _MEANT = {
     "config": "configure edit change get",
     "node": "votes vote",
     "undo": "rollback revert back",
+    "config undo": "undo rollback revert back",
     "key": "rotate",
     "release": "unlock free",
     "updatecerts": "certs certificates certificate renew",
@@ -35,7 +39,7 @@ _MEANT = {
     "mv": "move rename",
     "remove": "rm delete del revoke",
     "add": "create new",
-    "set": "edit modify",
+    "set": "edit modify change",
     "up": "create start-all new",
     "down": "remove delete rm destroy",
 }
@@ -57,15 +61,19 @@ _DRASTIC = {
 """Words that are never suggested merely because of similar spelling."""
 
 
+def find_by_synonym(word: str, known: Iterable[str]) -> str | None:
+    """Return the first known command of which `word` is a synonym, or None."""
+    return next((name for name in known if word.lower() in _MEANT.get(name, "").split()), None)
+
+
 def suggest(word: str, known: Iterable[str]) -> str | None:
     """Return the known word that the user probably meant, or None.
 
     Prefer a synonym, then a word that starts with the typed text, and then a word with similar spelling.
     """
     known = list(known)
-    for name in known:
-        if word.lower() in _MEANT.get(name, "").split():
-            return name
+    if meant := find_by_synonym(word, known):
+        return meant
     harmless = [name for name in known if name not in _DRASTIC]
     if len(word) > 2 and (longer := [name for name in harmless if name.startswith(word)]):
         return longer[0]

@@ -19,7 +19,7 @@ def create_cluster(name: str, hosts: Sequence[NamespaceHost]) -> None:
     first, *others = hosts
     first.ctl("create", name)
     for host in others:
-        token = first.ctl("join-token", "--ttl", "1h").stdout.split()[0]
+        token = first.ctl("node", "invite", "--ttl", "1h").stdout.split()[0]
         host.ctl("add", first.address(), "--token-file", "-", stdin=token)
 
 

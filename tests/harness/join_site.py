@@ -64,7 +64,7 @@ class JoinSite:
         self.token = self.new_token()
 
     def new_token(self) -> str:
-        return self.member.ctl("join-token", "--ttl", "1h").stdout.split()[0]
+        return self.member.ctl("node", "invite", "--ttl", "1h").stdout.split()[0]
 
     def names(self) -> list[str]:
         with client_of(self.member) as one:

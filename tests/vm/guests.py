@@ -110,7 +110,7 @@ STEPS = (
 def main(place: Path) -> None:
     place.mkdir()
     build_system(place, PACKAGES)
-    build_cluster(place, ("set", "totem.token", "5000"), ("set-votes", "n2", "2"))
+    build_cluster(place, ("set", "totem.token", "5000"), ("node", "set", "n2", "--votes", "2"))
     with two_machines(place, watchdog=True) as machines:
         for step in STEPS:
             step(*machines)

@@ -1,4 +1,4 @@
-"""`node set`, and its older forms `set-votes` and `set-address`."""
+"""`node set`: changes a node's votes, site or address."""
 
 from __future__ import annotations
 
@@ -14,16 +14,14 @@ from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, Value, number
 from clusterd.client import UsageError
 
-_VOTES = number(0, 65535)
 node_argument = argument("node", "name, id or address of the node", MEMBER)
-_link = click.option("--link", metavar="K", type=number(0, 7), help="the link of the new address; default: 0")
 
 
 @command
 @node_argument
-@click.option("--votes", metavar="V", type=_VOTES, help="number of votes, 0 or more")
+@click.option("--votes", metavar="V", type=number(0, 65535), help="number of votes, 0 or more")
 @click.option("--address", metavar="ADDR", help="new address; the node must already have it")
-@_link
+@click.option("--link", metavar="K", type=number(0, 7), help="the link of the new address; default: 0")
 @click.option(
     "--site", metavar="NAME", type=Value(names.site_name), help="the node's site, such as a room; '' for none"
 )
@@ -48,26 +46,3 @@ def set_(
         run_change(ui, partial(workflow.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))
     else:
         run_change(ui, partial(workflow.set_site, node=node, site=site or "", dry_run=dry_run))
-
-
-@command
-@node_argument
-@argument("votes", "number of votes, 0 or more", _VOTES, metavar="V")
-@options.dry_run
-def set_votes(ui: Terminal, node: str, votes: int, dry_run: bool) -> None:
-    """Change a node's votes, like `node set NODE --votes V`."""
-    from clusterd.admin.node import set as workflow
-
-    run_change(ui, partial(workflow.set_votes, node=node, votes=votes, dry_run=dry_run))
-
-
-@command
-@node_argument
-@argument("address", "new address; the node must already have it", metavar="ADDR")
-@_link
-@options.dry_run
-def set_address(ui: Terminal, node: str, address: str, link: int | None, dry_run: bool) -> None:
-    """Change a node's address, like `node set NODE --address ADDR`."""
-    from clusterd.admin.node import set as workflow
-
-    run_change(ui, partial(workflow.set_address, node=node, address=address, link=link or 0, dry_run=dry_run))

@@ -29,7 +29,7 @@ from transport import errors
         ("wait-quorum", "quorum"),
         ("wait-quorum --timeout 5", "quorum"),
         ("nodes", "nodes"),
-        ("links", "links"),
+        ("link list", "links"),
         ("expected 2", "quorum"),
         ("reload", "reload"),
         ("key rotate", "key_rotate"),

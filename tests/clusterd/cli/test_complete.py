@@ -59,7 +59,7 @@ def test_completes_labs_and_their_nodes(offers, tmp_path: Path, monkeypatch: pyt
 def test_completes_members_and_configuration_keys(offers, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
     """Commands that expect a member of the cluster do not offer nodes of a lab."""
     monkeypatch.setenv("CLUSTERD_SOCKET", node.path)
-    for words in (["delnode"], ["set-votes"], ["set-address"], ["rename", "--node"]):
+    for words in (["delnode"], ["node", "set"], ["rename", "--node"]):
         assert offers(*words, "") == ["n1", "n2", "n3"]
     assert offers("set", "totem.to")[0] == "totem.token"
     assert offers("set", "totem.config_v") == []  # `set` refuses it

@@ -42,7 +42,7 @@ OTHERS = """
     recover --yes 3; backup out --passphrase-file in; expected 2; config reload; config undo; config rewrite;
     link add 2 n1=10.0.2.1 n2=10.0.2.2 n3=10.0.2.3; link set 0 --priority 2; link remove 1;
     node set n2 --votes 2; node rename n2 db2; config show; config get totem.token; config edit;
-    set-address n2 10.0.0.9; set-votes n2 2; config set totem.token 3000; rename --cluster new; key rotate;
+    node set n2 --address 10.0.0.9; config set totem.token 3000; rename --cluster new; key rotate;
     arbiter setup 127.0.0.1 --yes; arbiter status; arbiter remove --yes; fs cas a --revision 0; fs cat file;
     fs edit file; fs ls; fs stat file; fs rm file; fs mkdir d; fs mv file b; fs apply parts;
     fs watch; fs log; fs diff file; fs restore file --revision 1; fs outcome 00000000000000000000000000000000;

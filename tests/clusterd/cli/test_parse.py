@@ -15,13 +15,8 @@ from clusterd.cli.parse import UsageProblem, parse
 from clusterd.cli.root import ROOT
 from tests.clusterd.cli.conftest import Ctl
 
-WORDS_OF_0_3 = """
-    status; quorum; wait-quorum; nodes; links; update status; events; check-network; doctor; explain quorum;
-    explain failover; compat status; qnetd status; create; join-info; join-token; add; updatecerts; password; delnode;
-    leave; import; recover; backup; restore; certificate set; expected; reload; undo; link add; link change;
-    link remove; set-address; set-votes; set; rename; keygen; identity; key rotate; qdevice setup; qdevice status;
-    qdevice remove; fs put; log; lock run; value get; web; user add; api-token create; guest list; storage list;
-    install; uninstall; start; stop; restart; manual; completion; lab up"""
+WORDS_OF_PVECM = """
+    status; nodes; create; add; delnode; expected; keygen; updatecerts; qdevice setup; qdevice remove"""
 
 
 def shown(value: Any) -> Any:
@@ -42,8 +37,11 @@ def shown(value: Any) -> Any:
         ("fs cat -- -x", "fs cat", {"PATH": "-x"}),
         ("wait-quorum --timeout 2.5", "wait-quorum", {"--timeout": 2.5}),
         ("delnode n3 -y", "node remove", {"NODE": "n3", "--yes": True}),
-        ("link change 1 --priority 3", "link set", {"K": 1, "--priority": 3}),
+        ("link set 1 --priority 3", "link set", {"K": 1, "--priority": 3}),
         ("qdevice status", "arbiter status", {}),
+        ("restart --wait 30", "node restart", {"--wait": 30.0}),  # from the maintainer script of 0.4.0
+        ("set totem.token 900", "config set", {}),  # from the notice in /etc/corosync/corosync.conf
+        ("reload", "config reload", {}),
         ("lab kill 1 n2", "lab kill", {"N": ["1", "n2"]}),
         ("lab cut 1 2,3 --link 1 --one-way", "lab cut", {"A": "1", "B": "2,3", "--link": 1, "--one-way": True}),
         ("lab up 2 --votes 1,2 --set a.b=c --set d.e=f", "lab up", {"--votes": [1, 2], "--set": ["a.b=c", "d.e=f"]}),
@@ -68,8 +66,8 @@ def test_global_options_may_appear_anywhere(line: str):
     assert (ui.json, ui.node, ui.lab, ui.socket_path) == (True, "2", None, None)
 
 
-def test_every_word_of_the_previous_version_works():
-    found = {words.strip(): ROOT.find(words.strip()) for words in WORDS_OF_0_3.split(";")}
+def test_the_words_of_pvecm_work():
+    found = {words.strip(): ROOT.find(words.strip()) for words in WORDS_OF_PVECM.split(";")}
     assert [words for words, command in found.items() if type(command) is not Command] == []
 
 
@@ -87,6 +85,13 @@ def test_every_word_of_the_previous_version_works():
         ("state", "unknown command: state (did you mean status?)"),
         ("list", "unknown command: list (did you mean node list?)"),
         ("revert", "unknown command: revert (did you mean config undo?)"),
+        ("undo", "unknown command: undo (did you mean config undo?)"),
+        ("links", "unknown command: links (did you mean link list?)"),
+        ("check-network", "unknown command: check-network (did you mean link check?)"),
+        ("join-token --ttl 1h", "unknown command: join-token (did you mean node invite?)"),
+        ("set-votes n2 2", "unknown command: set-votes (did you mean node set?)"),
+        ("set-address n2 10.0.0.2", "unknown command: set-address (did you mean node set?)"),
+        ("link change 1", "unknown command: link change (did you mean link set?)"),
         ("rotate", "unknown command: rotate (did you mean key?)"),
         ("fs delete a", "unknown command: fs delete (did you mean fs rm?)"),
         ("link del 1", "unknown command: link del (did you mean link remove?)"),

@@ -30,10 +30,8 @@ CLUSTER = {
     "updatecerts": "updatecerts",
     "password": "password --remove",
     "link add": "link add 2 n1=10.2.0.1 n2=10.2.0.2 n3=10.2.0.3 --priority 5",
-    "link change": "link change 1 --priority 7",
+    "link set": "link set 1 --priority 7",
     "link remove": "link remove 1",
-    "set-address": "set-address n2 10.9.0.2",
-    "set-votes": "set-votes n2 2",
     "set": "set totem.token 900",
     "rename": "rename --node n3 n9",
     "node set": "node set n2 --votes 2",
@@ -53,13 +51,13 @@ CLUSTER = {
 }
 """Commands that set a state of the cluster."""
 ACTIONS = {
-    "join-token": "creates another token",
+    "node invite": "creates another token",
     "config edit": "opens the editor each time",
     "config rewrite": "reports that the file is up to date already: see tests/live/node/test_outdated_config.py",
     "keygen": "creates another key, and never replaces a file",
     "key rotate": "replaces the key each time",
     "restart": "restarts the services each time",
-    "undo": "must not report success if the last change can no longer be rolled back",
+    "config undo": "must not report success if the last change can no longer be rolled back",
     "recover": "reports `needed`, and requires the revision that the operator has seen",
     "value set": "publishes the value again, with the current time",
     "log": "adds another entry",
@@ -85,7 +83,7 @@ ACTIONS = {
 }
 """Commands that never report "already", with the reason."""
 QUERIES = {
-    *("status", "quorum", "wait-quorum", "nodes", "links", "events", "check-network", "doctor", "explain quorum"),
+    *("status", "quorum", "wait-quorum", "nodes", "link list", "events", "link check", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
     *("user list", "api-token list", "compat status", "certificate show", "storage list"),
     *("help", "version", "config show", "config get", "ha status"),
@@ -100,13 +98,14 @@ def test_every_command_is_listed() -> None:
     """A new command that sets a state must be safe to repeat, so it cannot be forgotten here."""
     listed = {ROOT.find(words) and ROOT.find(words).words for words in (*HOST, *CLUSTER, *ACTIONS, *QUERIES)}
     words = {command.words for command in ROOT.walk() if not command.words.startswith(OWN_CODES)}
-    assert listed - set(ROOT.aliases) == words - set(ROOT.aliases)
+    assert listed == words
 
 
 @pytest.mark.parametrize(
     "line",
     [
         *(line for name, line in CLUSTER.items() if name not in ("updatecerts", "reload", "expected", *DEVICE)),
+        "node set n2 --address 10.9.0.2",
         "set totem.token --unset",
         "link add 1 n1=127.77.1.1 n2=127.77.1.2 n3=127.77.1.3 --priority 1 --port 5406",
         "link remove 7",

@@ -17,7 +17,7 @@ from tests.clusterd.cli.conftest import Ctl
     [
         "add h --token SECRET",
         "qdevice setup h --token=SECRET",
-        "check-network --code SECRET",
+        "link check --code SECRET",
         "password --password SECRET",
     ],
 )

@@ -23,14 +23,14 @@ def admin(monkeypatch: pytest.MonkeyPatch, node: ServedNode) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        "set-votes n2 2",
-        "set-address n2 10.9.0.2",
+        "node set n2 --votes 2",
+        "node set n2 --address 10.9.0.2",
         "link remove 1",
-        "link change 1 --priority 7",
+        "link set 1 --priority 7",
         "set totem.token 900",
         "expected 2",
         "key rotate",
-        "undo",
+        "config undo",
         "fs mkdir d",
     ],
 )

@@ -190,11 +190,11 @@ def test_a_restored_copy_takes_the_arbiter_only_when_told_to(site: ArbiterSite, 
 def test_every_way_to_change_votes_works_beside_an_arbiter(site: ArbiterSite) -> None:
     """Each of them lets the device stand by first."""
     site.set_up()
-    site.one.ctl("set-votes", "hp1", "2", "--dry-run")
+    site.one.ctl("node", "set", "hp1", "--votes", "2", "--dry-run")
     start_listeners(site.one)
     site.one.run("corosync-quorumtool", "-v", "2", "-n", "1")
     assert ([node["votes"] for node in site.status()["nodes"]], site.votes) == ([2, 1], (0, 2))
-    site.two.ctl("set-votes", "hp1", "1")
+    site.two.ctl("node", "set", "hp1", "--votes", "1")
     assert site.votes == (1, 2)
 
 

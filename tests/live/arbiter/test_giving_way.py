@@ -127,7 +127,7 @@ def test_the_votes_of_a_node_that_gives_way_can_be_taken(arbitrated: Cluster, di
     """The node then joins the other one again, but cannot store that the change was confirmed."""
     with frozen(disk):
         writes_again(arbitrated)
-        code, answer, _ = arbitrated.ctl(2, "set-votes", "n1", "0")
+        code, answer, _ = arbitrated.ctl(2, "node", "set", "n1", "--votes", "0")
         assert (code, answer["confirmed"], arbitrated.status(2)["quorum"]["members"]) == (0, True, [1, 2])
 
 

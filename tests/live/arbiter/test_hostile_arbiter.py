@@ -168,7 +168,7 @@ def test_another_cluster_cannot_take_the_name_or_its_votes(site: Site) -> None:
 def test_the_key_of_a_removed_node_is_refused(site: Site) -> None:
     wait_complete(site.nodes)
     member = site.nodes[0]
-    token = member.ctl("join-token", "--ttl", "1h").stdout.split()[0]
+    token = member.ctl("node", "invite", "--ttl", "1h").stdout.split()[0]
     site.other.ctl("add", member.address(), "--token-file", "-", stdin=token)
     with client_of(site.other) as client:
         stolen = client.cat(PATH)["data"]

@@ -34,7 +34,7 @@ def test_a_host_joins_through_a_node_with_pveproxy(tmp_path: Path) -> None:
         proxy = one.start_command(*READER, "/usr/bin/python3", "/usr/local/sbin/pveproxy")
         assert proxy.stdout is not None and proxy.stdout.readline() == "listening\n"
         assert one.run(*READER, "ls", "/etc/pve/priv", check=False).returncode != 0
-        token, *_, address = one.ctl("join-token").stdout.split()
+        token, *_, address = one.ctl("node", "invite").stdout.split()
         assert address == "10.100.0.1:8008"
         assert json.loads(one.ctl("join-info", "--json").stdout)["port"] == 8008
         assert one.ctl("web").stdout.startswith("https://10.100.0.1:8008/")

@@ -62,7 +62,7 @@ def provide_program(host: NamespaceHost, package: Path) -> None:
 
 
 def join_cluster(host: NamespaceHost, member: NamespaceHost) -> None:
-    token = member.run(CTL, "join-token").stdout.split()[0]
+    token = member.run(CTL, "node", "invite").stdout.split()[0]
     host.run(CTL, "add", member.address(), "--token-file", "-", stdin=token)
 
 
@@ -306,7 +306,7 @@ def create_and_join_in_a_browser(one: NamespaceHost, two: NamespaceHost) -> None
     assert "is in cluster prod" in created, created
     assert "logs in one browser as administrator" in page.get("/continue")
     page = SetupPage(two, [CTL])
-    joined = page.join(one.run(CTL, "join-token").stdout)
+    joined = page.join(one.run(CTL, "node", "invite").stdout)
     assert "is in cluster prod" in joined, joined
     assert 'name="password"' in page.get("/continue")
     assert page.command.wait(20) == 0
@@ -436,7 +436,7 @@ def test_root_follows_no_links_of_the_daemons_user(package: Path, tmp_path: Path
             host.run(f"{PROGRAM}/bin/clusterctl", "install")
         one.run(CTL, "keygen", "/etc/clusterd/authkey")  # a file of root, which the daemon has to read
         one.run(CTL, "create", "prod")
-        token = one.run(CTL, "join-token", "--ttl", "1h").stdout.split()[0]
+        token = one.run(CTL, "node", "invite", "--ttl", "1h").stdout.split()[0]
         two.run(CTL, "create", "other")
         # With many files, there is much time for a swap between finding a file and changing it.
         folders = [f"{place}/before-joining" for place in ("/etc/clusterd", "/var/lib/clusterd")]

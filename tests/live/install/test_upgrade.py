@@ -325,7 +325,7 @@ def test_clients_work_with_daemons_of_the_other_version(former: OtherVersion, cl
     """Clients and daemons of both versions work together in both directions."""
     upgrade(former, cluster, 1)
     cluster.wait_complete()
-    for command in (("status",), ("quorum",), ("nodes",), ("links",), ("fs", "ls")):
+    for command in (("status",), ("quorum",), ("nodes",), ("link", "list"), ("fs", "ls")):
         status, ours, stderr = cluster.ctl(2, *command)
         assert status == 0, (command, stderr)
         status, theirs, stderr = former.clusterctl("--socket", cluster.lab.socket(1), *command)

@@ -72,7 +72,7 @@ def answers_joins(host: NamespaceHost) -> bool:
 
 def add(host: NamespaceHost, member: NamespaceHost, *options: str) -> str:
     member.ctl("updatecerts")  # they are replaced after a node has left
-    token = member.ctl("join-token").stdout.split()[0]
+    token = member.ctl("node", "invite").stdout.split()[0]
     return host.ctl("add", member.address(), "--token-file", "-", *options, stdin=token).stdout
 
 

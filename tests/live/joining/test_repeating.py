@@ -36,7 +36,7 @@ def test_repeated_commands_change_nothing(tmp_path: Path) -> None:
     with hosts(tmp_path, ["n1", "n2", "n3"], networks=2) as (one, two, three):
         run_twice(one, HOST["create"])
         for host in (two, three):
-            (tmp_path / "token").write_text(one.ctl("join-token").stdout)
+            (tmp_path / "token").write_text(one.ctl("node", "invite").stdout)
             run_twice(host, HOST["add"].format(member=one.address(), token=tmp_path / "token"))
         assert "already" in one.ctl(*HOST["create"].split()).stdout  # now that the cluster has several nodes
         refused = one.ctl(*HOST["create"].split(), "--link0", "10.100.0.9", check=False)

@@ -31,7 +31,7 @@ def has_name(keys: str, name: str) -> bool:
 
 
 def join(host: NamespaceHost, member: NamespaceHost) -> None:
-    token = member.ctl("join-token").stdout.split()[0]
+    token = member.ctl("node", "invite").stdout.split()[0]
     host.ctl("add", member.address(), "--token-file", "-", stdin=token)
 
 

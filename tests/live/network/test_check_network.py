@@ -43,7 +43,7 @@ def add_drop_rule(name: str, chain: str, rule: str) -> None:
 @contextmanager
 def run_listener(name: str, *options: str) -> Iterator[tuple[str, subprocess.Popen[str]]]:
     """Run `link check --listen` in a namespace. Yield its code and the process."""
-    command = ["ip", "netns", "exec", name, *CLUSTERCTL, "check-network", "--listen", "--json", *options]
+    command = ["ip", "netns", "exec", name, *CLUSTERCTL, "link", "check", "--listen", "--json", *options]
     listener = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=ROOT, env=HERE)
     try:
         assert listener.stdout is not None
@@ -55,7 +55,7 @@ def run_listener(name: str, *options: str) -> Iterator[tuple[str, subprocess.Pop
 
 def check_network(name: str, *words: str, code: str = "") -> tuple[int, Any, str]:
     words = (*words, "--code-file", "-") if code else words
-    command = ["ip", "netns", "exec", name, *CLUSTERCTL, "check-network", *words, "--json"]
+    command = ["ip", "netns", "exec", name, *CLUSTERCTL, "link", "check", *words, "--json"]
     done = subprocess.run(
         command, input=code, capture_output=True, text=True, timeout=60, cwd=ROOT, env=HERE, check=False
     )
@@ -144,12 +144,12 @@ def test_a_blocked_port_between_members_is_reported(tmp_path: Path) -> None:
         host = wires.space(3)
         add_drop_rule(host, "input", "udp dport 5406 ip6 saddr fd77:1::1")
         wait_until(lambda: paths_down(cluster, 1) == {(3, 1)}, "link 1 down")
-        status, answer, _ = cluster.ctl(1, "check-network")
+        status, answer, _ = cluster.ctl(1, "link", "check")
         assert status == 1
         states = {(row["name"], row["link"]): row["state"] for row in answer["probes"]}
         assert states == {("n2", 0): "measured", ("n2", 1): "measured", ("n3", 0): "measured", ("n3", 1): "silent"}
         assert "Link 1 to n3 does not work: no packet from this host arrives there." in messages(answer)
-        status, answer, _ = cluster.ctl(3, "check-network")
+        status, answer, _ = cluster.ctl(3, "link", "check")
         assert "Link 1 to n1 does not work: packets arrive there, but no reply comes back." in messages(answer)
 
 
@@ -159,7 +159,7 @@ def paths_down(cluster: Cluster, node: int) -> set[tuple[int, int]]:
 
 def test_a_member_listens_on_its_own_ports(three: Cluster) -> None:
     """A member can listen on the ports that it already uses, while another member measures the network to it."""
-    command = [*CLUSTERCTL, "--socket", three.lab.socket(2), "check-network", "--listen", "--json"]
+    command = [*CLUSTERCTL, "--socket", three.lab.socket(2), "link", "check", "--listen", "--json"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=ROOT) as listener:
         assert listener.stdout is not None
         invitation = json.loads(listener.stdout.readline())

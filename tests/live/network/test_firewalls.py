@@ -56,7 +56,7 @@ def opened(host: NamespaceHost) -> set[str]:
 
 
 def add_host(host: NamespaceHost, member: NamespaceHost) -> None:
-    token = member.ctl("join-token").stdout.split()[0]
+    token = member.ctl("node", "invite").stdout.split()[0]
     host.ctl("add", member.address(), "--token-file", "-", stdin=token)
 
 

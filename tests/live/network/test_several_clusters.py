@@ -40,5 +40,5 @@ def test_two_clusters_with_one_name_are_independent(tmp_path: Path):
             status = json.loads(host.ctl("status", "--json").stdout)
             assert (status["quorum"]["quorate"], len(status["nodes"])) == (True, 1)
             assert host.ctl("fs", "cat", "own").stdout == host.name
-            dropped = json.loads(host.ctl("links", "--json").stdout)["dropped"]
+            dropped = json.loads(host.ctl("link", "list", "--json").stdout)["dropped"]
             assert sum(dropped.values()) == 0

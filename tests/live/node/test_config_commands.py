@@ -43,7 +43,7 @@ def test_r158_a_link_is_added_and_removed(changed: Cluster) -> None:
     base = changed.status(1)["nodes"][0]["addresses"][0].split(".")[1]
     run_confirmed(changed, "link", "add", "1", *(f"n{n}=127.{base}.1.{n}" for n in (1, 2, 3)))
     assert {row["link"] for row in changed.links(2)["links"] if row["active"]} == {0}
-    run_confirmed(changed, "link", "change", "1", "--priority", "9")
+    run_confirmed(changed, "link", "set", "1", "--priority", "9")
     wait_until(lambda: {row["link"] for row in changed.links(2)["links"] if row["active"]} == {1}, "link 1 in use")
     run_confirmed(changed, "link", "remove", "1")
     wait_on_every_node(changed, lambda status: len(status["nodes"][0]["addresses"]), 1)
@@ -51,10 +51,10 @@ def test_r158_a_link_is_added_and_removed(changed: Cluster) -> None:
 
 def test_v23_address_and_names_can_be_changed(changed: Cluster) -> None:
     """A node's address and name and the cluster's name can be changed while the cluster runs."""
-    code, answer, _ = changed.ctl(1, "set-address", "n2", "192.0.2.9")
+    code, answer, _ = changed.ctl(1, "node", "set", "n2", "--address", "192.0.2.9")
     assert (code, answer["error"]["message"]) == (2, "n2: address 192.0.2.9 is not on this host")
     base = changed.status(1)["nodes"][0]["addresses"][0].split(".")[1]
-    run_confirmed(changed, "set-address", "n2", f"127.{base}.9.2")
+    run_confirmed(changed, "node", "set", "n2", "--address", f"127.{base}.9.2")
     with changed.client(3) as client:
         client.mkdir("nodes/n3/priv", parents=True)
         client.put("nodes/n3/priv/mine", b"x")
@@ -68,13 +68,13 @@ def test_v23_address_and_names_can_be_changed(changed: Cluster) -> None:
 
 def test_r009_votes_and_settings_can_be_changed(changed: Cluster) -> None:
     """Votes and settings can be changed, but an unknown key is refused."""
-    run_confirmed(changed, "set-votes", "n1", "3")
+    run_confirmed(changed, "node", "set", "n1", "--votes", "3")
     wait_on_every_node(changed, lambda status: status["quorum"]["votes"]["expected"], 5)
     run_confirmed(changed, "set", "totem.token", "900")
     code, answer, _ = changed.ctl(1, "set", "totem.tokn", "900")
     assert (code, "did you mean token?" in answer["error"]["message"]) == (2, True)
     run_confirmed(changed, "set", "totem.token", "--unset")
-    code, answer, _ = changed.ctl(1, "undo")
+    code, answer, _ = changed.ctl(1, "config", "undo")
     assert (code, "no unconfirmed change to undo" in answer["error"]["message"]) == (1, True)
 
 
@@ -83,7 +83,7 @@ def test_a_waiting_command_reports_a_rollback(changed: Cluster) -> None:
     with ThreadPoolExecutor(1) as elsewhere:
         waiting = elsewhere.submit(changed.ctl, 1, "set", "totem.token", "950")
         wait_until(lambda: changed.status(2)["cluster"].get("trial"), "a trial")
-        assert changed.ctl(2, "undo")[0] == 0
+        assert changed.ctl(2, "config", "undo")[0] == 0
         code, answer, _ = waiting.result()
     assert (code, answer["error"]["message"]) == (
         1,

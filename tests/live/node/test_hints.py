@@ -59,7 +59,7 @@ def test_an_address_changes_without_quorum(lab: Callable[..., Cluster], nodes: i
     wait_until(lambda: cluster.members(1) == [1], "the loss of quorum")
     old = cluster.lab.addresses(moved)
     new = [f"{address}0" for address in old]
-    refusal = ask(cluster, "set-address", f"n{moved}", new[0])
+    refusal = ask(cluster, "node", "set", f"n{moved}", "--address", new[0])
     assert f"make this change in n{moved}'s corosync.conf" in refusal
     text, version = cluster.config(moved).read_text(), find(r"set config_version to (\d+)", refusal)
     for before, after in zip(old, new, strict=True):
@@ -91,7 +91,7 @@ def test_a_refused_change_is_possible_after_its_hint(lab: Callable[..., Cluster]
     wait_until(lambda: cluster.members(1) == [1], "the loss of quorum")
     changes = (
         "set totem.token 2000",
-        "set-votes n1 2",
+        "node set n1 --votes 2",
         "link remove 1",
         "rename --cluster new",
         "key rotate",

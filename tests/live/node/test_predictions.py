@@ -68,7 +68,7 @@ def test_a_removed_node_cannot_form_a_cluster(tmp_path: Path) -> None:
         cluster.start(3)
         wait_until(lambda: cluster.status(3)["cluster"]["removed"], "n3 knows of its removal")
         wait_until(lambda: cluster.members(3) == [3], "a ring of its own")
-        for line in (["recover", "--yes", "0"], ["recover", "--dry-run"], ["expected", "1"], ["check-network"]):
+        for line in (["recover", "--yes", "0"], ["recover", "--dry-run"], ["expected", "1"], ["link", "check"]):
             status, _, stderr = cluster.ctl(3, *line)
             assert (status, "n1 removed this node from the cluster" in stderr) == (1, True), stderr
         explained = cluster.ctl(3, "explain", "quorum")[1]

@@ -70,7 +70,7 @@ def installed(place: Path, package: Path) -> Iterator[tuple[NamespaceHost, Names
             host.run("ip", "address", "add", f"{host.address(1)}/24", "dev", "vmbr0")
             host.run(*APT, "/srv/0.deb", timeout=120)
         one.run("clusterctl", "create", "prod")
-        token = one.run("clusterctl", "join-token").stdout.split()[0]
+        token = one.run("clusterctl", "node", "invite").stdout.split()[0]
         two.run("clusterctl", "add", one.address(), "--token-file", "-", stdin=token)
         wait_until(lambda: is_complete(one) and is_complete(two))
         one.run("ssh-keygen", "-q", "-N", "", "-t", "ed25519", "-f", "/root/id_ed25519")

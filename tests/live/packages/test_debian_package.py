@@ -103,7 +103,7 @@ def test_a_cluster_of_packages(packages: Path, tmp_path: Path) -> None:
                 assert host.run("systemctl", "is-active", *UNITS, check=False).stdout.split() == ["inactive"] * 3
             one.run("clusterctl", "create", "prod")
             for host in (two, three):
-                token = one.run("clusterctl", "join-token").stdout.split()[0]
+                token = one.run("clusterctl", "node", "invite").stdout.split()[0]
                 host.run("clusterctl", "add", one.address(), "--token-file", "-", stdin=token)
             wait_until(lambda: all(map(is_complete, (one, two, three))))
             assert "qm migrate" in one.run("qm", "help").stdout and one.run("clusterd-guests", "--version").stdout

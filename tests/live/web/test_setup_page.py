@@ -39,7 +39,7 @@ def test_r035_two_fresh_hosts_become_a_cluster(tmp_path: Path) -> None:
         assert "logs in one browser as administrator" in page.get("/continue"), "the creator needs no password"
         assert page.command.wait(20) == 0
 
-        invitation = one.ctl("join-token").stdout
+        invitation = one.ctl("node", "invite").stdout
         page = SetupPage(two)
         networks = page.open() and page.get("/join")
         assert re.search(r"ms</span> to \d+ neighbor", networks), "the measured quality"
@@ -125,7 +125,7 @@ def test_a_join_is_never_left_half_done(signal: str, expected: list[str], tmp_pa
         one.ctl("create", "prod")
         page = SetupPage(two)
         page.open()
-        page.send("/join", invitation=one.ctl("join-token").stdout)
+        page.send("/join", invitation=one.ctl("node", "invite").stdout)
         page.send("/join/run")
         wait_until(lambda: "admitted" in page.get("/progress"))
         page.signal(signal)

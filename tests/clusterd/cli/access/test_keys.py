@@ -58,7 +58,7 @@ def test_identity_follows_no_link_of_the_daemons_user(ctl: Ctl, tmp_path: Path, 
     assert (run.status, run.out) == (1, "")
 
 
-@pytest.mark.parametrize("line", ["join-token", "password", "password --remove"])
+@pytest.mark.parametrize("line", ["node invite", "password", "password --remove"])
 def test_dry_run_changes_no_secrets(ctl: Ctl, node: ServedNode, line: str):
     """A dry run asks no questions and changes nothing."""
     run = ctl(*line.split(), "--dry-run")

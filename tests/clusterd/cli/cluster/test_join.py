@@ -80,7 +80,7 @@ def add(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
 
 def test_printed_commands_contain_no_secret(ctl: Ctl):
     """Other users could read a secret on the new host's command line."""
-    token, *lines = ctl("join-token").out.splitlines()
+    token, *lines = ctl("node", "invite").out.splitlines()
     assert tokens.is_token(token) and token not in "".join(lines)
     assert lines[-1] == "  clusterctl join 127.77.0.1"
     assert "--token" not in ctl("join-info").out

@@ -51,14 +51,14 @@ def test_waits_for_long_confirmation_window(ctl: Ctl, on_trial: ServedNode, monk
 
 def test_diff_shows_only_changes(ctl: Ctl, node: ServedNode) -> None:
     """The diff has one line of context and omits the version, which always changes."""
-    shown = ctl("set-address", "n2", "10.0.0.2", "--json").json["diff"]
+    shown = ctl("node", "set", "n2", "--address", "10.0.0.2", "--json").json["diff"]
     assert shown == [
         "     name: n2",
         "-    ring0_addr: 127.77.0.2",
         "+    ring0_addr: 10.0.0.2",
         "     ring1_addr: 127.77.1.2",
     ]
-    run = ctl("set-address", "n2", "10.0.0.2", "--link", "5")
+    run = ctl("node", "set", "n2", "--address", "10.0.0.2", "--link", "5")
     assert (run.status, "link 5 does not exist" in run.err) == (2, True)
 
 
@@ -69,7 +69,7 @@ def test_repeated_change_does_nothing(ctl: Ctl, node: ServedNode) -> None:
     run = ctl("set", "totem.token", "900")
     assert (run.status, node.backend.config) == (0, before)
     assert "already set; nothing was changed" in run.out
-    assert ctl("set-votes", "n2", "1", "--json").json["changed"] == [] and node.backend.config == before
+    assert ctl("node", "set", "n2", "--votes", "1", "--json").json["changed"] == [] and node.backend.config == before
 
 
 def test_dry_run_of_several_votes_checks_first_step(
@@ -84,7 +84,7 @@ def test_dry_run_of_several_votes_checks_first_step(
         return await configure(text, version, dry_run)
 
     monkeypatch.setattr(node.backend, "configure", seen)
-    run = ctl("set-votes", "n1", "4", "--dry-run")
+    run = ctl("node", "set", "n1", "--votes", "4", "--dry-run")
     assert (run.status, len(tried), "quorum_votes: 2" in tried[0]) == (0, 1, True)
     assert "one vote at a time, until n1 has 4" in run.out
 
@@ -104,25 +104,18 @@ def test_offline_node_keeps_a_known_address(ctl: Ctl, node: ServedNode) -> None:
     node.backend.members = [1, 2]
     assert ctl("link", "remove", "1").status == 0
     before = node.backend.config
-    words = ["link", "change", "0", "n1=10.7.0.1", "n2=10.7.0.2"]
+    words = ["link", "set", "0", "n1=10.7.0.1", "n2=10.7.0.2"]
     for further in (["n3=10.7.0.3"], ["--port", "5500"]):
         run = ctl(*words, *further)
         assert (run.status, "offline nodes could not reconnect" in run.err, node.backend.config) == (6, True, before)
     assert ctl(*words).status == 0
     node.backend.quorate = False
-    assert ctl("link", "change", "0", "n1=10.8.0.1", "n2=10.8.0.2", "n3=10.8.0.3").status == 4
+    assert ctl("link", "set", "0", "n1=10.8.0.1", "n2=10.8.0.2", "n3=10.8.0.3").status == 4
 
 
-@pytest.mark.parametrize(
-    "new, old",
-    [
-        ("node set n2 --votes 2", "set-votes n2 2"),
-        ("node set n2 --address 10.0.0.2 --link 1", "set-address n2 10.0.0.2 --link 1"),
-        ("node rename n2 db2", "rename --node n2 db2"),
-    ],
-)
-def test_old_words_have_the_same_result(ctl: Ctl, new: str, old: str) -> None:
-    first, second = (ctl(*line.split(), "--dry-run", "--json").json for line in (new, old))
+def test_both_ways_to_rename_a_node_have_the_same_result(ctl: Ctl) -> None:
+    first = ctl("node", "rename", "n2", "db2", "--dry-run", "--json").json
+    second = ctl("rename", "--node", "n2", "db2", "--dry-run", "--json").json
     assert first == second and first["diff"]
 
 

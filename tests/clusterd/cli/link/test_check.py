@@ -17,7 +17,7 @@ CODE = "A7QM-3FDA-9XWE-R2TP"
 
 def test_measures_all_nodes_on_all_links(ctl: Ctl, node: ServedNode):
     """The command prints one row per path and one sentence per link. --json contains all measurements."""
-    run = ctl("check-network")
+    run = ctl("link", "check")
     assert (run.status, run.err) == (0, "")
     lines = run.out.splitlines()
     assert lines[0].split() == ["Link", "To", "Address", "Latency", "Longest", "Jitter", "Lost", "MTU"]
@@ -28,7 +28,7 @@ def test_measures_all_nodes_on_all_links(ctl: Ctl, node: ServedNode):
         "",
         "This network is suitable for a cluster.",
     ]
-    answer = ctl("check-network", "--seconds", "2", "--json").json
+    answer = ctl("link", "check", "--seconds", "2", "--json").json
     assert answer["fit"] == "good" and answer["probes"] == node.backend.network.rows
     assert node.backend.network.asked == [1.0, 2.0]
 
@@ -41,12 +41,12 @@ def test_failing_link_exits_1(ctl: Ctl, node: ServedNode):
         row("n4", 0, remote="[fd00:1234:5678:9abc:def0:1234:5678:9abc]:5405", latency_s=0.0123),
     ]
     node.backend.network.rows = rows
-    run = ctl("check-network")
+    run = ctl("link", "check")
     assert run.status == 1
     assert "    nft insert rule inet filter input udp dport 5405 accept" in run.out.splitlines()
     assert "10/0 %" in run.out and "1400/1500" in run.out
     assert max(map(len, run.out.splitlines())) <= 80
-    assert ctl("check-network", "--json").status == 1
+    assert ctl("link", "check", "--json").status == 1
 
 
 def test_offline_node_is_not_a_network_problem(ctl: Ctl, node: ServedNode):
@@ -54,10 +54,10 @@ def test_offline_node_is_not_a_network_problem(ctl: Ctl, node: ServedNode):
     however, is a problem."""
     off = row("n2", 0, answered=0, state="refused")
     node.backend.network.rows = [off, row("n3", 0)]
-    run = ctl("check-network")
+    run = ctl("link", "check")
     assert (run.status, "not suitable" in run.out, "could not be measured" in run.out) == (1, False, True)
     node.backend.network.rows = [off, row("n3", 0, answered=0, state="silent")]
-    assert "This network is not suitable for a cluster." in ctl("check-network").out
+    assert "This network is not suitable for a cluster." in ctl("link", "check").out
 
 
 def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -65,7 +65,7 @@ def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.delenv("CLUSTERD_SOCKET")
     monkeypatch.setattr("clusterd.cli.terminal.DEFAULT_SOCKET", str(tmp_path / "none"))
     monkeypatch.setattr("clusterd.cli.hints.is_missing", lambda path: True)
-    run = ctl("check-network")
+    run = ctl("link", "check")
     assert run.status == 3
     assert "(this host is not in a cluster: run `clusterctl create NAME` or `clusterctl join ADDR`" in run.err
     assert ". To measure without a cluster, run `clusterctl link check --listen`" in run.err
@@ -73,7 +73,7 @@ def test_without_a_daemon(ctl: Ctl, tmp_path: Path, monkeypatch: pytest.MonkeyPa
 
 def test_measures_another_host(ctl: Ctl, node: ServedNode):
     """Addresses are assigned to the links in order, unless their ports identify the links."""
-    run = ctl("check-network", "10.0.0.9", "10.0.1.9", "--code-file", "-", "--json", stdin=CODE.lower().encode())
+    run = ctl("link", "check", "10.0.0.9", "10.0.1.9", "--code-file", "-", "--json", stdin=CODE.lower().encode())
     assert run.status == 0
     (targets, secret, seconds) = node.backend.network.asked[0]
     assert secret == one_time_code.code_secret(CODE) and seconds == 1.0
@@ -81,7 +81,7 @@ def test_measures_another_host(ctl: Ctl, node: ServedNode):
         {"name": "10.0.0.9", "address": "10.0.0.9", "port": 5405, "link": 0},
         {"name": "10.0.1.9", "address": "10.0.1.9", "port": 5406, "link": 1},
     ]
-    ctl("check-network", "10.0.1.9:5406", "[fd00::9]:5405", "--code-file", "-", stdin=CODE.encode())
+    ctl("link", "check", "10.0.1.9:5406", "[fd00::9]:5405", "--code-file", "-", stdin=CODE.encode())
     assert [(each["address"], each["port"], each["link"]) for each in node.backend.network.asked[1][0]] == [
         ("10.0.1.9", 5406, 1),
         ("fd00::9", 5405, 0),
@@ -90,13 +90,13 @@ def test_measures_another_host(ctl: Ctl, node: ServedNode):
 
 def test_code_is_read_from_standard_input(ctl: Ctl, node: ServedNode):
     """Other users cannot read it there."""
-    assert ctl("check-network", "10.0.0.9", "--code-file", "-", stdin=CODE.encode()).status == 0
+    assert ctl("link", "check", "10.0.0.9", "--code-file", "-", stdin=CODE.encode()).status == 0
     assert node.backend.network.asked[0][1] == one_time_code.code_secret(CODE)
 
 
 def test_listen(ctl: Ctl, node: ServedNode):
     """--listen prints the command for the other host, then the received packets. With --json, each is one object."""
-    run = ctl("check-network", "--listen", "--code-file", "-", stdin=CODE.encode())
+    run = ctl("link", "check", "--listen", "--code-file", "-", stdin=CODE.encode())
     assert run.status == 0
     code, *lines = run.out.splitlines()
     assert code == CODE and CODE not in "".join(lines)  # not in the command, which other users could read
@@ -104,7 +104,7 @@ def test_listen(ctl: Ctl, node: ServedNode):
     assert "Link 0: 50 packets from 10.0.0.9:5405, none lost." in run.out.splitlines()
     assert node.backend.network.asked == [(one_time_code.code_secret(CODE), 300.0, True)]
     node.backend.network.heard = []
-    run = ctl("check-network", "--listen", "--json")
+    run = ctl("link", "check", "--listen", "--json")
     assert run.status == 1 and run.err.startswith("clusterctl: no packets received")
     assert len(run.out.splitlines()) == 2
 
@@ -125,10 +125,10 @@ def test_listen(ctl: Ctl, node: ServedNode):
 )
 def test_usage_errors(ctl: Ctl, line: str, told: str):
     """The command exits 2."""
-    run = ctl("check-network", *line.split(), stdin=CODE.encode())
+    run = ctl("link", "check", *line.split(), stdin=CODE.encode())
     assert run.status == 2 and told in run.err
 
 
 def test_an_almost_correct_code_is_not_repeated(ctl: Ctl):
-    run = ctl("check-network", "10.0.0.9", "--code-file", "-", stdin=b"A7QM-3FDA")
+    run = ctl("link", "check", "10.0.0.9", "--code-file", "-", stdin=b"A7QM-3FDA")
     assert run.status == 2 and "a code has 16 letters and digits" in run.err and "A7QM" not in run.err
