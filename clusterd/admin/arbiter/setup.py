@@ -41,7 +41,7 @@ def set_up_arbiter(
     if not setup_steps.is_set_up(status, config, arbiter):
         setup_steps.check_nodes(client, status)
         setup_steps.check_options(client, status, arbiter)
-        steps("all nodes are online and support an arbiter")
+        steps("all nodes are online")
         _check_distance(client, arbiter, steps)
         if arbiter.algorithm == "lms":
             nodes = len(status["nodes"])
@@ -63,7 +63,7 @@ def set_up_arbiter(
     status = client.status()
     device = status.get("qdevice")
     idle = "The arbiter stands by: it gets a vote when the nodes have an even number of votes."
-    verdict = status.get("verdict", "") if device and device["votes"] else idle
+    verdict = status["verdict"] if device and device["votes"] else idle
     return Outcome(result | {"qdevice": device, "changed": steps.steps}, f"Done. {verdict}")
 
 
@@ -96,12 +96,8 @@ def _enroll(
         credentials = setup_steps.enroll(client, arbiter, config, token)
         report("the arbiter has signed the cluster's key")
         return credentials
-    if setup_steps.check_token(client, arbiter, config, token):
-        report("the arbiter accepts the token, which stays valid")
-    else:
-        report.warn(
-            "the token is from this arbiter, but the arbiter's version cannot check it further without using it up"
-        )
+    setup_steps.check_token(client, arbiter, config, token)
+    report("the arbiter accepts the token, which stays valid")
     return None
 
 

@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from cfs.limits import DEVICE_LEVEL
 from clusterd.admin.shared import guard
 from clusterd.admin.shared.report import ReportStep
 from clusterd.client import Client, ClientError, Conflict, Failed, NoQuorum, NotFound, UsageError
@@ -26,8 +25,6 @@ from clusterd.config.draft import ConfigDraft
 from clusterd.config.schema import ClusterConfig
 from clusterd.config.values import is_address
 from clusterd.control.codes import OWN_ADDRESS, UNKNOWN_NAME
-from clusterd.health import running_version
-from clusterd.health.running_version import RunningVersion
 from clusterd.host.waiting import Deadline
 from clusterd.jobs import arbiter_enrollment
 from clusterd.jobs.arbiter_key import node_keys, read_credentials, renew_key, write_credentials
@@ -83,7 +80,7 @@ def is_unconfirmed(client: Client, arbiter: Arbiter, config: ClusterConfig) -> b
 
 
 def check_nodes(client: Client, status: Status) -> None:
-    """Check that all nodes are online, and run a version that supports arbiters.
+    """Check that all nodes are online.
 
     Raises NoQuorum if this node is not quorate. Raises Conflict if the check fails, or if this host is standalone.
     """
@@ -98,17 +95,6 @@ def check_nodes(client: Client, status: Status) -> None:
         raise Conflict(
             f"all nodes must be online, but {_are(away, 'offline')}", suggest_waking(status["nodes"]) or hint
         )
-    old = [node["name"] for node in status["nodes"] if _level(client, node["name"]) < DEVICE_LEVEL]
-    if old:
-        raise Conflict(f"{_are(old, 'running a version')} without support for arbiters", "run clusterctl update status")
-
-
-def _level(client: Client, name: str) -> int:
-    """Return the highest store level that a node supports, or 0 if it does not report one."""
-    with contextlib.suppress(NotFound):
-        running = RunningVersion.decode(client.value(running_version.KEY, name)["data"])
-        return (running.level if running else 0) or 0
-    return 0
 
 
 def check_options(client: Client, status: Status, arbiter: Arbiter) -> None:
@@ -175,8 +161,8 @@ def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bo
     """Return True if the arbiter accepts the cluster's existing key, so that no token is needed.
 
     If no arbiter is configured, the key is tried only if it was issued for all current nodes. Any other key
-    may belong to another cluster, because version 0.3.0 left the original cluster's key in a cluster
-    restored from a backup.
+    may belong to another cluster: a tree that version 0.3.0 once restored from a backup still contains the original
+    cluster's key.
 
     Raises Failed if the arbiter cannot be reached.
     """
@@ -195,12 +181,9 @@ def has_valid_key(client: Client, arbiter: Arbiter, config: ClusterConfig) -> bo
             return accepted
 
 
-def check_token(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> bool:
-    """Have the arbiter validate a token without consuming it. Return False if the arbiter does not support this.
-
-    Raises the same errors as `enroll`.
-    """
-    return arbiter_enrollment.check_token(arbiter.host, arbiter.port, config.cluster_name, token, _former(client))
+def check_token(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> None:
+    """Have the arbiter validate a token without consuming it. Raises the same errors as `enroll`."""
+    arbiter_enrollment.check_token(arbiter.host, arbiter.port, config.cluster_name, token, _former(client))
 
 
 def enroll(client: Client, arbiter: Arbiter, config: ClusterConfig, token: str) -> DeviceCredentials:
@@ -320,7 +303,7 @@ def _wait_for_votes(client: Client) -> None:
         missing = _without_vote(status)
         if not missing:
             settling = settling or Deadline(_SETTLING_TIME)
-            if "tolerance" not in status or status["tolerance"]["obstacle"] == "votes" or not settling.sleep(0.1):
+            if status["tolerance"]["obstacle"] == "votes" or not settling.sleep(0.1):
                 return
         elif not deadline.sleep(0.1):
             device = status.get("qdevice")

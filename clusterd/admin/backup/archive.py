@@ -8,7 +8,7 @@ All files are from the same revision of the tree. The keys of the ring are not i
 ones, so that nodes of the lost cluster cannot interfere with it.
 
 The manifest is signed, and its checksums cover all other files. The signature is in the manifest's pax header
-`comment`, which both tar and clusterd 0.3.0 ignore.
+`comment`, which tar ignores.
 """
 
 from __future__ import annotations

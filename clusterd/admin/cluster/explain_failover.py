@@ -48,7 +48,7 @@ class FailoverReport:
     """Reports a cluster's failover times, as JSON data and as text.
 
     links:  the paths from this node to its peers.
-    reason: why the token timeout has its value; "" if an older daemon does not say.
+    reason: why the token timeout has its value.
     """
 
     def __init__(self, config: ClusterConfig, links: list[Link], reason: str = "") -> None:

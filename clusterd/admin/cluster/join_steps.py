@@ -120,8 +120,6 @@ class JoinAttempt:
         self._report = report
         self._swap = swap
         self._ticket = os.urandom(16).hex()
-        self._reports_level = False  # True if the member accepts this host's store level
-        self._accepts_belongings = False  # True if the member can add this host's guests and storages
         self._skew = 0.0  # seconds by which this host's clock is ahead of the member's
         self._stopped = False  # True once this host's previous daemon has been stopped
 
@@ -133,12 +131,7 @@ class JoinAttempt:
             theirs = f"{self._remote.host} runs clusterd {reply.get('version')}"
             text = f"{theirs}, which cannot admit a host that runs {__version__}"
             raise Failed(text, "install the same version on both")
-        if self._request.site and "site" not in reply:
-            text = f"{self._remote.host} runs clusterd {reply.get('version')}, which does not support sites"
-            raise Failed(text, "update it; or join without --site, and set the site later with `clusterctl node set`")
         self._skew = (before + time.time()) / 2 - float(reply["time"])
-        self._reports_level = "level" in reply
-        self._accepts_belongings = "belongings" in reply
         return str(reply["cluster"])
 
     def _contact(self) -> tuple[float, dict[str, Any]]:
@@ -166,12 +159,6 @@ class JoinAttempt:
         if (objection := old_cluster.check_movable(self._paths)) is not None:
             problems.append(objection)
         problems += self._request.own.find_obstacles()
-        if not self._accepts_belongings:
-            text = f"{self._remote.host} runs an older clusterd, which cannot add this host's"
-            if self._request.own.guests:
-                problems.append(f"{text} guests: update that node first, or join through one that is up to date")
-            elif self._request.own.storages:
-                overridden.append(f"{text} storages")
         ports = {int(link): port for link, port in reply["links"].items()}
         return JoinPlan(
             cluster=reply["cluster"],
@@ -277,10 +264,10 @@ class JoinAttempt:
             "nodeid": request.nodeid,
             "version": __version__,
             "skew": self._skew,
-            **({"belongings": request.own.describe()} if self._accepts_belongings else {}),
+            "level": LEVEL,
+            "belongings": request.own.describe(),
             **({"code": request.code} if request.code else {}),
             **({"site": request.site} if request.site else {}),
-            **({"level": LEVEL} if self._reports_level else {}),
         }
 
     def _addresses(self, cluster: JoinCheck) -> dict[int, str]:

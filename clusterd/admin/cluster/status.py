@@ -44,4 +44,4 @@ def _texts(vmlist: str, files: Iterable[FileData]) -> dict[str, str]:
 
 
 def _add_problems(status: Status, found: list[Problem]) -> None:
-    status["problems"] = sorted([*status.get("problems", ()), *found], key=lambda one: one["severity"] != "error")
+    status["problems"] = sorted([*status["problems"], *found], key=lambda one: one["severity"] != "error")

@@ -152,12 +152,12 @@ class UpdateReport:
     def _quorate_without(self, node: int) -> bool | None:
         """Return True if the cluster stays writable without this node, or None if there is no quorum now.
 
-        The answer normally comes from the daemon's status. If the daemon or the arbiter is too old to provide it, count
-        the votes of the other nodes whose stores are up to date.
+        The answer normally comes from the daemon's status. If the arbiter has not reported the state of its disk yet,
+        count the votes of the other nodes whose stores are up to date.
         """
         if self._forecast is None:
             return None
-        if "may_fail" in self._status and self._status["tolerance"]["obstacle"] != "arbiter_unknown":
+        if self._status["tolerance"]["obstacle"] != "arbiter_unknown":
             return node in self._status["may_fail"]["nodes"]
         lost = {node, *self._behind} & {*self._forecast.members}
         return len(lost) < len(self._forecast.members) and self._forecast.after_loss(sorted(lost)).quorate

@@ -98,7 +98,7 @@ def _find(facts: NodeFacts) -> Iterator[tuple[str, Result]]:
     if facts.status is not None:
         me = facts.status["node"]["id"]
         this_command = f"on {facts.status['node']['name']}: clusterctl doctor"
-        for one in facts.status.get("problems", []):
+        for one in facts.status["problems"]:
             # The other results explain such a problem.
             shown: Problem = {**one, "fix": None} if one["fix"] == this_command else one
             reports.setdefault(one["check"], []).append(shown)

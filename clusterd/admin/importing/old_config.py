@@ -266,7 +266,7 @@ def _find_changes(current: bytes, original: bytes) -> dict[str, str | None] | No
     """Return path -> new value for the keys changed since the import, or None if the set of nodes has changed."""
     nodes = {int(amend.last_value(one, "nodeid")): one for one in ConfigDraft(current).sections("nodelist", "node")}
     identities, names = ({node: amend.last_value(nodes[node], key) for node in nodes} for key in ("identity", "name"))
-    try:  # `current` is converted too, because version 0.3.0 imported with fewer conversions
+    try:  # `current` is converted too, because a file that version 0.3.0 imported has had fewer conversions
         old, new = (
             load_config(convert(text, identities, names), NodeSelector(id=min(nodes)), active=True).flat
             for text in (original, current)

@@ -2,7 +2,6 @@
 
 Nodes queue for the lease LOCK, which ends as soon as its holder's daemon stops. The holder therefore also takes the
 lock directory RESTARTING, which outlives the daemon and expires by itself. It releases that when it can write again.
-Nodes of version 0.3 know only the lease.
 """
 
 from __future__ import annotations
@@ -181,7 +180,7 @@ def missing_nodes(status: Status) -> list[str]:
 
 
 def _is_worth_waiting(status: Status) -> bool:
-    return "tolerance" in status and status["tolerance"]["obstacle"] not in _NOT_WORTH_WAITING
+    return status["tolerance"]["obstacle"] not in _NOT_WORTH_WAITING
 
 
 def find_missing(status: Status, options: QuorumOptions) -> list[str]:
@@ -190,7 +189,7 @@ def find_missing(status: Status, options: QuorumOptions) -> list[str]:
     The list is also empty if waiting would not help: all nodes are online and up to date, and the arbiter works.
     """
     current, missing = set(status["store"]["durable_on"]), missing_nodes(status)
-    if "may_fail" in status and status["node"]["id"] in status["may_fail"]["nodes"]:
+    if status["node"]["id"] in status["may_fail"]["nodes"]:
         return []
     if _is_worth_waiting(status):
         return missing

@@ -1,6 +1,7 @@
 """Allows the storages and heuristics that a host already uses, unless root has a list of them.
 
-Every installation does this before the new version runs. Debian's package runs this module as a program.
+This converts old files: a host that was set up before version 0.4.0 has a configuration, but no lists. Every
+installation does this before the new version runs. Debian's package runs this module as a program.
 """
 
 from __future__ import annotations

@@ -123,7 +123,8 @@ def restart_mount(paths: NodePaths) -> None:
     if uses_systemd(paths):
         _run_jobs(UNITS[1:2], "try-restart")
     elif not detached.send_if_handled(paths, "clusterd-mount", signal.SIGHUP):
-        detached.stop_process(paths, "clusterd-mount")  # version 0.3; `restart` starts the new one
+        # A process that is just starting has no signal handler yet. `restart` starts a new one.
+        detached.stop_process(paths, "clusterd-mount")
 
 
 def restart(paths: NodePaths) -> Started:

@@ -23,7 +23,6 @@ from clusterd.admin.shared.names import LinkAddress
 from clusterd.client import ConfigRefused, Conflict, Denied, Failed, NoDaemon, NotFound, OutcomeUnknown
 from clusterd.config import amend, authkey, device_section
 from clusterd.config.draft import ConfigDraft
-from clusterd.config.storage_file import LOCAL
 from clusterd.control.codes import JOIN_DEADLINE, JOIN_VERSION
 from clusterd.host import interfaces
 from clusterd.host.interfaces import InterfaceAddress
@@ -64,7 +63,7 @@ class Host:
         self.failures: dict[str, list[BaseException]] = {}
         members = [{"addresses": {"0": "10.0.0.1"}}]
         self.replies: dict[str, Any] = {
-            "hello": {"join": JOIN_VERSION, "cluster": "lab", "time": 0.0, "level": LEVEL},
+            "hello": {"join": JOIN_VERSION, "cluster": "lab", "time": 0.0},
             "/join/check": {"cluster": "lab", "nodeid": 3, "ip_version": "ipv4", "links": {"0": 5405}, "nodes": members}
             | {"problems": [], "warnings": []},
             "/join": {"nodeid": 3, "config": ADMITTED, "authkey": base64.b64encode(CLUSTER_KEY).decode()},
@@ -187,11 +186,10 @@ def test_a_member_with_another_protocol_is_refused(host: Host):
         host.attempt()
 
 
-def test_a_site_is_sent_only_to_a_member_that_knows_sites(host: Host):
-    with pytest.raises(Failed, match="sites"):
-        host.attempt(site="east")
-    host.join()
-    assert "site" not in host.sent["/join"]
+@pytest.mark.parametrize("site", ["east", None])
+def test_a_site_is_sent_if_the_user_has_named_one(host: Host, site: str | None):
+    host.attempt(site=site).check()
+    assert host.sent["/join/check"].get("site") == site
 
 
 def test_a_member_that_is_starting_is_contacted_again_but_an_impostor_is_not(host: Host):
@@ -206,16 +204,12 @@ def test_a_member_that_never_answers_ends_the_attempt(host: Host):
         host.attempt()
 
 
-@pytest.mark.parametrize("knows_levels", [True, False])
-def test_the_cluster_receives_all_that_it_has_to_check(host: Host, knows_levels: bool):
-    """Members of older versions would refuse a request with the store level."""
+def test_the_cluster_receives_all_that_it_has_to_check(host: Host):
     host.now = 100.0
-    if not knows_levels:
-        del host.replies["hello"]["level"]
-    host.attempt(nodeid=9).check()
+    host.attempt(nodeid=9, own=OWN).check()
     sent = host.sent["/join/check"]
     assert (sent["links"], sent["nodeid"], sent["skew"]) == ({"0": "10.0.0.3"}, 9, 100.0)
-    assert sent.get("level") == (LEVEL if knows_levels else None)
+    assert (sent["level"], sent["belongings"]) == (LEVEL, OWN.describe())
 
 
 @pytest.mark.parametrize("force, problems, warnings", [(False, ["name", "clock"], []), (True, ["name"], ["clock"])])
@@ -223,19 +217,6 @@ def test_force_overrides_only_the_problems_that_allow_it(host: Host, force: bool
     host.replies["/join/check"]["problems"] = [{"message": one, "forced": one == "clock"} for one in ("name", "clock")]
     plan = host.attempt(force=force).check()
     assert (plan.problems, plan.warnings) == (problems, warnings)
-
-
-@pytest.mark.parametrize("is_current", [True, False])
-def test_guests_join_only_through_a_member_that_reserves_their_numbers(host: Host, is_current: bool):
-    """A member of version 0.3.0 would refuse the field. With --force, it would admit the host without its guests."""
-    host.replies["hello"] |= {"belongings": True} if is_current else {}
-    plan = host.attempt(force=True, own=OWN).check()
-    assert (bool(plan.problems), "belongings" in host.sent["/join/check"]) == (not is_current, is_current)
-
-
-def test_a_host_without_guests_joins_through_an_older_member_without_its_storages(host: Host):
-    plan = host.attempt(own=Belongings(storages={"local": LOCAL})).check()
-    assert (plan.problems, len(plan.warnings)) == ([], 1)
 
 
 def test_a_protected_guest_prevents_even_a_forced_join(host: Host):

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from cfs.limits import DEVICE_LEVEL
 from clusterd.admin.arbiter import setup_steps
 from clusterd.admin.shared import guard
 from clusterd.auth import certificates
@@ -39,8 +38,7 @@ def credentials(authority: certificates.CertificatePair | None = None) -> Device
 
 @pytest.fixture
 def arbiter(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> ServedNode:
-    """Yield a node whose cluster supports arbiters. An arbiter signs every request and votes once it is configured."""
-    monkeypatch.setattr(setup_steps, "_level", lambda client, name: DEVICE_LEVEL)
+    """Return a node whose arbiter signs every request and votes once it is configured."""
     monkeypatch.setattr(setup_steps, "VOTE_TIMEOUT", 0.0)
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: credentials())
     monkeypatch.setattr(arbiter_enrollment, "is_enrolled", lambda *_: False)
@@ -319,15 +317,12 @@ async def refuse(text: bytes, version: int, dry_run: bool) -> Any:
 
 
 def test_problems_are_found_first(ctl: Ctl, arbiter: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Offline nodes, old versions and unreachable arbiters are named before a token is used."""
+    """Offline nodes and an unsuitable configuration are reported before a token is used."""
     monkeypatch.setattr(arbiter_enrollment, "enroll", lambda *_: pytest.fail("the token was used"))
     words = ("qdevice", "setup", "10.0.0.9", "--token-file", "-")
     arbiter.backend.members = [1, 2]
     assert "all nodes must be online, but n3 is offline" in ctl(*words, stdin=TOKEN.encode()).err
     arbiter.backend.members = [1, 2, 3]
-    monkeypatch.setattr(setup_steps, "_level", lambda client, name: 2 if name == "n2" else DEVICE_LEVEL)
-    assert "n2 is running a version without support for arbiters" in ctl(*words, stdin=TOKEN.encode()).err
-    monkeypatch.setattr(setup_steps, "_level", lambda client, name: DEVICE_LEVEL)
     monkeypatch.setattr(arbiter.backend, "configure", refuse)
     assert "quorum.device is not compatible with auto_tie_breaker" in ctl(*words, stdin=TOKEN.encode()).err
 

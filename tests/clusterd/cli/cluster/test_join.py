@@ -97,7 +97,7 @@ def test_the_code_follows_the_password_on_standard_input(add, monkeypatch: pytes
     monkeypatch.setattr("clusterd.admin.shared.https_client.HttpsClient.post", post)
     assert "--code-file" in add("--password-file", "-", *TRUSTED, stdin=b"secret\n").err
     add("--password-file", "-", "--code-file", "-", *TRUSTED, stdin=b"secret\n081 804\n")
-    assert "code" not in bodies[0], "an older member refuses the field"
+    assert "code" not in bodies[0]
     assert (bodies[1]["secret"], bodies[1]["code"]) == ("secret", "081804")
 
 

@@ -35,7 +35,7 @@ def report(
     backend.members, backend.quorate = sorted(online), len(online) > 1
     status = backend.status()
     status["store"].update(durable_on=sorted(online if current is None else current), level=active)
-    del status["may_fail"], status["tolerance"]  # the daemon is not updated yet
+    status["tolerance"]["obstacle"] = "arbiter_unknown"  # so the report counts the votes itself
     running = {node: RunningVersion(version, 5.0, 2) for node, version in versions.items()}
     return UpdateReport(status, QuorumOptions(votes=dict.fromkeys((1, 2, 3), 1)), running, installed)
 

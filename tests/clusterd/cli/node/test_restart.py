@@ -40,6 +40,8 @@ def status(nodes: int, online: set[int], current: set[int]) -> Status:
             "votes": {"expected": nodes, "highest": nodes, "total": len(online), "quorum": needed},
         },
         "store": {"durable_on": sorted(current)},
+        "may_fail": {"nodes": [], "arbiter": None},
+        "tolerance": {"count": 0, "obstacle": "votes", "concerns": []},
     }
     return cast("Status", answer)
 
@@ -70,7 +72,7 @@ def test_a_node_restarts_only_if_the_others_keep_quorum(
         ([1, 2], "votes", []),
         ([], "arbiter_disk", ["the arbiter cannot write to its disk"]),
         ([2], "arbiter_unreached", ["the arbiter does not vote for n2"]),
-        ([], "arbiter_unknown", []),  # an update must go on while the arbiter is older
+        ([], "arbiter_unknown", []),  # the arbiter may never report its disk
     ],
 )
 def test_a_node_restarts_only_if_it_may_fail(spare: list[int], obstacle: str, missing: list[str]) -> None:

@@ -363,9 +363,9 @@ def test_errors_of_clusterctl_have_no_prefix(pvecm: Pvecm, node: ServedNode):
     """A user who typed `pvecm` sees no other program's name. The exit status is that of clusterctl."""
     status = node.backend.status
     node.backend.status = lambda: {**status(), "nodes": status()["nodes"][:2], "qdevice": None}
-    code, out, err = pvecm("qdevice", "setup", "10.0.0.9")
-    assert (code, out) == (6, "")
-    assert err.startswith("n1 and n2 are running a version without support for arbiters")
+    code, out, err = pvecm("qdevice", "setup", "n2")
+    assert (code, out) == (2, "")
+    assert err.startswith("n2 belongs to n2, and an arbiter on a node fails together with it")
 
 
 def test_qdevice_has_the_checks_of_proxmox(pvecm: Pvecm, node: ServedNode, monkeypatch: pytest.MonkeyPatch):
