@@ -312,7 +312,7 @@ def _explain_absence(name: str, path: PathRow | None, me: str) -> tuple[str, str
     if path is None:
         return f"{name} is offline", doctor
     if path.code is PathCode.REFUSED:
-        return f"{name} answers, but clusterd is not running there", f"on {name}: clusterctl start"
+        return f"{name} is reachable, but clusterd is not running there", f"on {name}: clusterctl start"
     fixes: dict[PathCode | None, str] = {
         PathCode.ONE_WAY: doctor,
         PathCode.LOSSY: "Repair the network: `clusterctl link list` shows the packet loss",

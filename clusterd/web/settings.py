@@ -81,7 +81,7 @@ SETTINGS = (
     Setting(
         "quorum.wait_for_all",
         "Wait for all nodes after a complete shutdown",
-        "After all nodes were down, the cluster has no quorum until every node is online.",
+        "If on: after all nodes were down, the cluster has no quorum until every node is online.",
         lambda config: _switch(
             config.quorum.two_node if config.quorum.wait_for_all is None else config.quorum.wait_for_all
         ),
@@ -90,14 +90,14 @@ SETTINGS = (
     Setting(
         "quorum.last_man_standing",
         "Lower the expected votes when nodes fail",
-        "If nodes fail one after another, the remaining nodes keep quorum with fewer votes.",
+        "If on: when nodes fail one after another, the remaining nodes keep quorum with fewer votes.",
         lambda config: _switch(config.quorum.last_man_standing),
         choices=_SWITCH,
     ),
     Setting(
         "quorum.auto_tie_breaker",
         "Break ties automatically",
-        "If the cluster splits into equal halves, the half with the lowest node ID keeps quorum.",
+        "If on: when the cluster splits into equal halves, the half with the lowest node ID keeps quorum.",
         lambda config: _switch(config.quorum.auto_tie_breaker),
         choices=_SWITCH,
     ),
@@ -112,14 +112,14 @@ SETTINGS = (
     Setting(
         "system.firewall",
         "Open the cluster's ports in the firewalls",
-        "Each node opens the cluster's ports only for the other nodes.",
+        "If on: each node opens the cluster's ports only for the other nodes.",
         lambda config: _switch(config.firewall),
         choices=_SWITCH,
     ),
     Setting(
         "web.terminal",
         "Terminals in the web interface",
-        "Administrators can open a terminal on each node. The terminal asks for a login to that host.",
+        "If on: administrators can open a terminal on each node. The terminal asks for a login to that host.",
         lambda config: _switch(config.terminal),
         choices=_SWITCH,
     ),

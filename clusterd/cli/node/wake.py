@@ -15,7 +15,7 @@ from clusterd.text import label_list
 
 @command
 @argument("node", "name, id or address of the node", MEMBER)
-@click.option("--timeout", metavar="S", type=SECONDS, default=600.0, help="seconds to wait (exit 5); default: 600")
+@click.option("--timeout", metavar="S", type=SECONDS, default=600.0, help="exit with 5 after S seconds; default: 600")
 def wake(ui: Terminal, node: str, timeout: float) -> int:
     """Wake a sleeping node, and bring its guests back.
 

@@ -117,7 +117,7 @@ def path_to_n3(code: PathCode, reason: str) -> PathRow:
 @pytest.mark.parametrize(
     "code, text, fix",
     [
-        (PathCode.REFUSED, "n3 answers, but clusterd is not running there", "on n3: clusterctl start"),
+        (PathCode.REFUSED, "n3 is reachable, but clusterd is not running there", "on n3: clusterctl start"),
         (
             PathCode.SILENT,
             "n3 is offline: any words",
