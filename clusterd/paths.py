@@ -15,7 +15,7 @@ LOCKS, LEASES = "priv/lock", "priv/lease"
 
 JOIN_PASSWORD, JOIN_TOKENS = "priv/join-password", "priv/join-token"
 OLD_JOIN_FAILURES = "priv/join-failures"
-"""The file in which older versions count wrong passwords."""
+"""An obsolete file with counts of wrong passwords. Old stores and backups may still contain it."""
 WEB_FOLDER = "priv/web"
 WEB_USERS, API_TOKENS = f"{WEB_FOLDER}/users", f"{WEB_FOLDER}/tokens"
 ADMIN_SALT = f"{WEB_FOLDER}/admin-salt"

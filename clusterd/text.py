@@ -132,7 +132,7 @@ def format_since(then: float | None) -> str:
 
 def is_asleep(node: Node) -> bool:
     """Return True if a node is off on purpose, and the cluster does not count on its vote."""
-    return node.get("mode") == "sleeping" and not (node["online"] or node["votes"] or node["local"])
+    return node["mode"] == "sleeping" and not (node["online"] or node["votes"] or node["local"])
 
 
 def is_missing(node: Node) -> bool:
@@ -148,12 +148,12 @@ def suggest_waking(nodes: Iterable[Node]) -> str:
 
 def describe_presence(node: Node) -> str:
     """Return `online`, `offline` or `sleeping` for a node, with its mode or the trouble with its disk."""
-    if why := None if node["online"] else node.get("gives_way"):
+    if why := None if node["online"] else node["gives_way"]:
         return f"offline: disk {'failed' if why == 'disk_failed' else 'recovering'}"
     if is_asleep(node):
         return "sleeping"
-    mode = {"maintenance": ", maintenance", "sleeping": ", sleep mode"}.get(node.get("mode", ""), "")
-    return ("online" if node["online"] else "responds too slowly" if node.get("too_slow") else "offline") + mode
+    mode = {"maintenance": ", maintenance", "sleeping": ", sleep mode"}.get(node["mode"], "")
+    return ("online" if node["online"] else "responds too slowly" if node["too_slow"] else "offline") + mode
 
 
 def printable(text: str) -> str:

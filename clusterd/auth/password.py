@@ -2,7 +2,7 @@
 
 Only a salted scrypt hash (RFC 7914) is stored. The file `priv/join-password` contains the JSON object {"kdf": "scrypt",
 "n", "r", "p", "salt", "hash", "checked"}, with `salt` and `hash` in hex. `checked` is true if `find_weakness` accepted
-the password when it was set. Older versions did not check passwords, and omit the field.
+the password when it was set. Files that older versions wrote lack the field.
 """
 
 from __future__ import annotations

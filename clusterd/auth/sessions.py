@@ -6,8 +6,7 @@ key is derived from the cluster key (session_keys.py), so tickets remain valid w
 The signature also covers the file that stores the user's password and role. Changing either invalidates the ticket.
 
 Tickets are renewed while a session is in use. All tickets of a session contain the same session name, `START-RANDOM`,
-so a logout can invalidate all of them (ended_sessions.py). Older versions issued tickets without a session name. Each
-such ticket counts as a separate session.
+so a logout can invalidate all of them (ended_sessions.py).
 """
 
 from __future__ import annotations
@@ -33,33 +32,27 @@ class Ticket(NamedTuple):
     """A session ticket that has not been checked yet.
 
     issued:  Unix time.
-    session: name of the session; "" in tickets of older versions.
+    session: name of the session.
     """
 
     user: str
     issued: int
     signature: str
-    session: str = ""
+    session: str
 
     @classmethod
     def parse(cls, text: str) -> Ticket | None:
         """Return the parts of a ticket, or None if the text does not have the form of a ticket."""
         parts = text.split(":")
-        if len(parts) not in (3, 4) or not 0 < len(parts[1]) <= 10:
+        if len(parts) != 4:
             return None
-        session = parts[2] if len(parts) == 4 else ""
-        if len(parts) == 4 and ("-" not in session or not _SESSION.fullmatch(session)):
+        user, issued, session, signature = parts
+        if not 0 < len(issued) <= 10 or "-" not in session or not _SESSION.fullmatch(session):
             return None
         try:
-            return cls(parts[0], int(parts[1], 16), parts[-1], session)
+            return cls(user, int(issued, 16), signature, session)
         except ValueError:
             return None
-
-    @property
-    def session_name(self) -> str:
-        """The name of the session. For a ticket from an older version, it is derived from the signature."""
-        digest = hashlib.sha256(self.signature.encode("utf-8", "surrogateescape")).hexdigest()
-        return self.session or f"{max(0, self.issued):x}-{digest[:16]}"
 
     def was_issued_before(self, then: float) -> bool:
         """Return True if the ticket was issued before this Unix time, allowing for clock skew between the nodes."""
@@ -67,10 +60,10 @@ class Ticket(NamedTuple):
 
     def is_valid(self, key: bytes, file: bytes, now: float) -> bool:
         """Return True if the ticket is unexpired and was signed with this key for this password file."""
-        if not (-_EARLY <= now - self.issued < LIFETIME and -_EARLY <= now - start_of(self.session_name) < MAX_AGE):
+        if not (-_EARLY <= now - self.issued < LIFETIME and -_EARLY <= now - start_of(self.session) < MAX_AGE):
             return False
         given = self.signature.encode("utf-8", "surrogateescape")
-        name = f"{self.user}:{self.issued:x}:" + (f"{self.session}:" if self.session else "")
+        name = f"{self.user}:{self.issued:x}:{self.session}:"
         return hmac.compare_digest(given, _sign(key, name, file).encode())
 
 

@@ -5,8 +5,8 @@ The second factor is stored in the user's password file, in two fields:
     "kdf":  "scrypt+totp"
     "totp": {"key": the secret in base32, "step": the time step of the code that enabled the factor}
 
-`password.matches` rejects every password if the file has this "kdf". The second factor therefore cannot be bypassed on
-older nodes, or by code that checks a password without `PasswordCheck.verify`.
+`password.matches` rejects every password if the file has this "kdf". The second factor therefore cannot be bypassed by
+code that checks a password without `PasswordCheck.verify`.
 
 A session ticket's signature covers the password file. Enabling or removing the factor thus ends the user's sessions.
 """

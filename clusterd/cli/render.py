@@ -56,7 +56,7 @@ def brief_status(answer: Status) -> RenderableType:
     unusual = [
         *_mode(answer),
         *_unconfirmed(answer),
-        *(_token(answer) if answer["ring"].get("token_s") != DEFAULT_TOKEN else ()),
+        *(_token(answer) if answer["ring"]["token_s"] != DEFAULT_TOKEN else ()),
         *_hint(answer),
         *_store_problems(answer["store"]),
         *_removed_voters(answer),
@@ -88,7 +88,7 @@ def status(answer: Status) -> RenderableType:
             ("Quorum provider", "corosync_votequorum"),
             ("Nodes", len(quorum["members"])),
             ("Node ID", f"{answer['node']['id']} ({answer['node']['name']})"),
-            ("Version", " ".join(filter(None, (answer["node"]["version"], answer.get("build"))))),
+            ("Version", f"{answer['node']['version']} {answer['build']}"),
             ("Ring ID", f"{ring['id'] or '-'}" + ("" if ring["phase"] == "operational" else f" ({ring['phase']})")),
             ("Quorate", Text("Yes", GOOD) if quorum["quorate"] else Text("No", BAD)),
         ),
@@ -120,10 +120,8 @@ def status(answer: Status) -> RenderableType:
 
 
 def _summary(answer: Status) -> list[RenderableType]:
-    """Return the verdict and the problems of the whole cluster. Older daemons report neither."""
-    verdict, found = answer.get("verdict"), answer.get("problems", [])
-    if verdict is None:
-        return []
+    """Return the verdict and the problems of the whole cluster."""
+    verdict, found = answer["verdict"], answer["problems"]
     quorate = answer["quorum"]["quorate"] and answer["store"]["writable"]
     head = Text(printable(verdict), BAD if not quorate else "yellow" if found else GOOD)
     return [head, Text(""), problems(found), Text("")] if found else [head, Text("")]
@@ -133,7 +131,7 @@ def problems(rows: list[Problem]) -> Table:
     """Return a table of problems, each followed by its fix."""
     grid = Table.grid(padding=(0, 2, 0, 0))
     for one in rows:
-        text = Text.assemble(printable(one["text"]), (format_since(one.get("since")), "dim"))
+        text = Text.assemble(printable(one["text"]), (format_since(one["since"]), "dim"))
         grid.add_row(Text(one["severity"], BAD if one["severity"] == "error" else "yellow"), text)
         if one["fix"]:
             grid.add_row("", Text(f"> {printable(one['fix'])}", "bold"))
@@ -145,9 +143,9 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
     cluster = answer["cluster"]
     if "Forced" in answer["quorum"]["flags"]:
         return [("Mode", Text("local mode: this node does not use the network or other nodes", BAD))]
-    if cluster.get("standalone"):
+    if cluster["standalone"]:
         return [("Mode", "standalone: this host is not in a cluster")]
-    removed = cluster.get("removed")
+    removed = cluster["removed"]
     if not removed:
         return []
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(removed["time"]))
@@ -156,12 +154,10 @@ def _mode(answer: Status) -> list[tuple[str, object]]:
 
 
 def _token(answer: Status) -> list[tuple[str, str]]:
-    """Return a status row with the token timeout and its reason, or no row if an older daemon reports none."""
-    token, programs = answer["ring"].get("token_s"), answer["cluster"].get("fencing")
-    reason = (
-        f"{' and '.join(programs)} can fence unresponsive nodes" if programs else answer["ring"].get("token_reason")
-    )
-    return [("Token timeout", f"{token * 1000:.0f} ms ({printable(reason)})")] if token and reason else []
+    """Return a status row with the token timeout and its reason."""
+    token, programs = answer["ring"]["token_s"], answer["cluster"]["fencing"]
+    reason = f"{' and '.join(programs)} can fence unresponsive nodes" if programs else answer["ring"]["token_reason"]
+    return [("Token timeout", f"{token * 1000:.0f} ms ({printable(reason)})")]
 
 
 def _hint(answer: Status) -> list[tuple[str, object]]:
@@ -171,7 +167,7 @@ def _hint(answer: Status) -> list[tuple[str, object]]:
 
 
 def _unconfirmed(answer: Status) -> list[tuple[str, str]]:
-    trial = answer["cluster"].get("trial")
+    trial = answer["cluster"]["trial"]
     if not trial:
         return []
     left = round(trial["until"] - answer["time"])
@@ -182,7 +178,7 @@ def _unconfirmed(answer: Status) -> list[tuple[str, str]]:
 
 def nodes(rows: list[Node]) -> RenderableType:
     """Return a table of all nodes in the style of `pvecm nodes`, with notes on those that cannot rejoin yet."""
-    site = [("Site", "left")] * any(node.get("site") for node in rows)
+    site = [("Site", "left")] * any(node["site"] for node in rows)
     table = new_table(
         ("Nodeid", "right"), ("Votes", "right"), ("Name", "left"), *site, ("State", "left"), ("Addresses", "left")
     )
@@ -192,14 +188,14 @@ def nodes(rows: list[Node]) -> RenderableType:
             str(node["id"]),
             str(node["votes"]),
             f"{node['name']} (local)" if node["local"] else node["name"],
-            *[printable(node.get("site") or "-") for _ in site],
+            *[printable(node["site"] or "-") for _ in site],
             Text(describe_presence(node) + behind, GOOD if node["online"] else BAD if is_missing(node) else DIM),
             ", ".join(node["addresses"]),
         )
     waiting = [
-        Text(f"{node['name']} {node['reason']}{_clock_time(node.get('held_until'))}", "yellow")
+        Text(f"{node['name']} {node['reason']}{_clock_time(node['held_until'])}", "yellow")
         for node in rows
-        if node.get("reason")
+        if node["reason"]
     ]
     return Group(table, *waiting) if waiting else table
 
@@ -340,8 +336,8 @@ def quarantine(rows: list[SetAside]) -> RenderableType:
     table.add_column("Content", overflow="fold")
     for row in rows:
         when = time.strftime("%Y-%m-%d %H:%M", time.localtime(row["time"]))
-        kind = row.get("kind", "")  # missing in answers from older daemons
-        table.add_row(when, row["id"], printable(f"{kinds.get(kind, kind)}: {row.get('reason', '')}".strip(": ")))
+        kind = row["kind"]
+        table.add_row(when, row["id"], printable(f"{kinds.get(kind, kind)}: {row['reason']}".strip(": ")))
     return Group(table, Text("\nTo list the files under an id, run: clusterctl fs discarded ID"))
 
 

@@ -98,16 +98,11 @@ class Terminal:
         return hints.hint_for(self, error)
 
     def client(self) -> Client:
-        """Return a client for the daemon.
-
-        During an update, the web service of version 0.3 may still run this command for a user. The client then has
-        only that user's permissions.
-        """
+        """Return a client for the daemon."""
         from clusterd.auth.audit import find_origin
         from clusterd.client import Client
 
-        credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
-        return Client(self.socket(), name="clusterctl", credential=credential, origin=find_origin())
+        return Client(self.socket(), name="clusterctl", origin=find_origin())
 
     def daemon_rights(self) -> AbstractContextManager[None]:
         """Access files with the rights of the daemon's user inside the `with` block (clusterd/host/owner.py)."""

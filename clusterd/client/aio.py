@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from clusterd.client.aiocalls import AsyncCalls
 from clusterd.client.errors import Missed, NoDaemon
-from clusterd.client.protocol import GRACE, WRITE_TIMEOUT, dry_run_argument
+from clusterd.client.protocol import GRACE, WRITE_TIMEOUT
 from clusterd.control.codes import CHANGE_TIMEOUT, CONFIRM_TIMEOUT
 
 if TYPE_CHECKING:
@@ -99,24 +99,21 @@ class AsyncClient(AsyncCalls):
 
         Raises Missed if they are read too slowly, or NoDaemon if the daemon exits.
         """
-        arguments = {"past": past} if past else {}  # older daemons accept no arguments
-        return cast("AsyncIterator[responses.Event]", self._stream("events", arguments))
+        return cast("AsyncIterator[responses.Event]", self._stream("events", {"past": past}))
 
     # cluster changes; with dry_run, only report what would change
 
     async def set_expected(
         self, votes: int, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False
     ) -> responses.Quorum:
-        return cast(
-            "responses.Quorum", await self._change("expected", {"votes": votes, **dry_run_argument(dry_run)}, timeout)
-        )
+        return cast("responses.Quorum", await self._change("expected", {"votes": votes, "dry_run": dry_run}, timeout))
 
     async def reload(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
         """Apply this node's configuration file on all nodes.
 
         Raises ConfigRefused if the configuration is rejected. The error lists all problems.
         """
-        return cast("cluster.Reloaded", await self._change("reload", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Reloaded", await self._change("reload", {"dry_run": dry_run}, timeout))
 
     async def configure(
         self, text: str, version: int, *, dry_run: bool = False, timeout: float = CHANGE_TIMEOUT
@@ -137,14 +134,14 @@ class AsyncClient(AsyncCalls):
 
     async def config_back(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
         """Roll back the unconfirmed configuration change now. Raises Failed if there is none."""
-        return cast("cluster.Reloaded", await self._change("config_back", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Reloaded", await self._change("config_back", {"dry_run": dry_run}, timeout))
 
     async def config_rewrite(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Rewritten:
         """Replace this node's corosync.conf with the active configuration. Raises Failed if it cannot be written."""
-        return cast("cluster.Rewritten", await self._change("config_rewrite", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Rewritten", await self._change("config_rewrite", {"dry_run": dry_run}, timeout))
 
     async def rotate_key(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
-        return cast("cluster.Reloaded", await self._change("key_rotate", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Reloaded", await self._change("key_rotate", {"dry_run": dry_run}, timeout))
 
     async def recovery(self) -> recovery_types.Recovery:
         """Describe the members and data that remain after the cluster has lost its majority.
@@ -153,16 +150,12 @@ class AsyncClient(AsyncCalls):
         """
         return cast("recovery_types.Recovery", await self._query("recovery"))
 
-    async def recover(
-        self, seen: recovery_types.Recovery, who: str = "", timeout: float = 120.0
-    ) -> recovery_types.Recovered:
+    async def recover(self, seen: recovery_types.Recovery, *, timeout: float = 120.0) -> recovery_types.Recovered:
         """Recover a cluster that has lost its majority, permanently keeping only the surviving members and data.
 
         seen: the result of `recovery`, which lists those members and the revision of the tree.
-        who:  the operator's name, for the cluster log. Only version 0.3.0 of the daemon uses it; later versions
-              identify the caller themselves.
         """
-        arguments = {"members": seen["members"], "revision": seen["revision"], "who": who}
+        arguments = {"members": seen["members"], "revision": seen["revision"]}
         return cast("recovery_types.Recovered", await self._change("recover", arguments, timeout))
 
     async def shut_down(self, within: float, timeout: float = CHANGE_TIMEOUT) -> ShutdownState:
@@ -530,7 +523,7 @@ class AsyncClient(AsyncCalls):
         until: only entries written before this Unix time.
         """
         conditions = {"user": user, "node": node, "kinds": kinds, "since": since, "until": until}
-        return cast("responses.ClusterLog", await self._query("log_read", _given({"limit": limit, **conditions})))
+        return cast("responses.ClusterLog", await self._query("log_read", {"limit": limit, **conditions}))
 
     def watch_log(
         self, limit: int = 0, user: str | None = None, *, node: str | None = None, kinds: Sequence[str] | None = None
@@ -539,7 +532,7 @@ class AsyncClient(AsyncCalls):
 
         user, node, kinds: as for `log`.
         """
-        arguments = _given({"limit": limit, "user": user, "node": node, "kinds": kinds})
+        arguments = {"limit": limit, "user": user, "node": node, "kinds": kinds}
         return cast("AsyncIterator[responses.LogEntry]", self._stream("log_watch", arguments))
 
     async def metrics(self, key: str = "pve2-node/", *, history: bool = False) -> responses.Metrics:
@@ -606,8 +599,3 @@ class AsyncClient(AsyncCalls):
         Raises OutcomeUnknown if only some of the messages were sent. The error's `sent` gives the count.
         """
         return cast("responses.Sent", await self._change("group_send", {"group": group, "messages": messages}, timeout))
-
-
-def _given(arguments: dict[str, object]) -> dict[str, object]:
-    """Drop the arguments that are None, because an older daemon may not accept their names."""
-    return {name: value for name, value in arguments.items() if value is not None}

@@ -35,11 +35,6 @@ _MAX_MESSAGE = 64 << 20
 _MAX_ITEMS = 1 << 20
 
 
-def dry_run_argument(dry_run: bool) -> dict[str, Any]:
-    """Return the `dry_run` argument only if it is True, because older daemons do not accept it."""
-    return {"dry_run": True} if dry_run else {}
-
-
 class NotClusterd(Failed):
     """An answer that does not follow the protocol. The outcome of the request is unknown."""
 
@@ -49,9 +44,8 @@ class Hello:
 
     may:         the rights granted to this user: any of "read", "write", "lab" and "web".
     user:        the name of the web user on whose behalf this program acts, or "".
-    piece_bytes: the chunk size for sending large files. It is 0 for an older daemon, which expects each file in a
-                 single request.
-    log_index:   the daemon's position in the store's log, or None for an older daemon, which does not report it.
+    piece_bytes: the chunk size for sending large files.
+    log_index:   the daemon's position in the store's log.
     as_of:       the time at which `log_index` was current, in seconds on the caller's monotonic clock.
     """
 
@@ -78,10 +72,8 @@ class Hello:
         if message.get("hello") != PROTOCOL:
             raise Failed(f"the daemon uses protocol version {message.get('hello')!r}, but this client uses {PROTOCOL}")
         if credential and "user" not in message:
-            raise Failed(
-                "this node still runs a previous version of clusterd, which does not know users of the web interface",
-                "restart it: clusterctl node restart",
-            )
+            # Otherwise, the user would act with the permissions of this process.
+            raise Failed("the daemon has ignored the user's credential")
         self.version = str(message["version"])
         self.node_id = int(message["node"]["id"])
         self.node_name = str(message["node"]["name"])
@@ -89,8 +81,8 @@ class Hello:
         self.may: tuple[str, ...] = tuple(message["may"])
         self.user = str(message.get("user", {}).get("name", ""))
         self.max_file_bytes = int(message["max_file_bytes"])
-        self.log_index: int | None = message.get("log_index")
-        self.piece_bytes: int = message.get("piece_bytes", 0)
+        self.log_index = int(message["log_index"])
+        self.piece_bytes = int(message["piece_bytes"])
         self.as_of = now
 
     def log_index_is_old(self, now: float) -> bool:
@@ -98,11 +90,12 @@ class Hello:
 
         An id that contains an old log index is still safe to use, but expires earlier.
         """
-        return self.log_index is not None and now - self.as_of > FRESH
+        return now - self.as_of > FRESH
 
     def update_log_index(self, pong: Mapping[str, Any], now: float) -> None:
         """Store the log index from the answer to `ping`."""
-        self.log_index, self.as_of = pong.get("log_index"), now
+        self.log_index = pong["log_index"]
+        self.as_of = now
 
     def discard_log_index(self) -> None:
         """Treat the log index as stale, because the daemon has refused an operation id generated with it."""
@@ -114,8 +107,7 @@ class Hello:
         The log index shows the daemon how old the id is. The daemon refuses the id once the operation's outcome may no
         longer be stored. It is therefore safe to repeat the operation at any time.
         """
-        place = "" if self.log_index is None else f"-{self.log_index:x}"
-        return f"{os.urandom(16).hex()}{place}"
+        return f"{os.urandom(16).hex()}-{self.log_index:x}"
 
     def check_change(self, arguments: Mapping[str, Any]) -> None:
         """Check a write request before sending it, to avoid an upload that the daemon would refuse.

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from clusterd.client.calls import Calls
 from clusterd.client.errors import Missed, NoDaemon
-from clusterd.client.protocol import GRACE, WRITE_TIMEOUT, dry_run_argument
+from clusterd.client.protocol import GRACE, WRITE_TIMEOUT
 from clusterd.control.codes import CHANGE_TIMEOUT, CONFIRM_TIMEOUT
 
 if TYPE_CHECKING:
@@ -99,22 +99,19 @@ class Client(Calls):
 
         Raises Missed if they are read too slowly, or NoDaemon if the daemon exits.
         """
-        arguments = {"past": past} if past else {}  # older daemons accept no arguments
-        return cast("Iterator[responses.Event]", self._stream("events", arguments))
+        return cast("Iterator[responses.Event]", self._stream("events", {"past": past}))
 
     # cluster changes; with dry_run, only report what would change
 
     def set_expected(self, votes: int, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> responses.Quorum:
-        return cast(
-            "responses.Quorum", self._change("expected", {"votes": votes, **dry_run_argument(dry_run)}, timeout)
-        )
+        return cast("responses.Quorum", self._change("expected", {"votes": votes, "dry_run": dry_run}, timeout))
 
     def reload(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
         """Apply this node's configuration file on all nodes.
 
         Raises ConfigRefused if the configuration is rejected. The error lists all problems.
         """
-        return cast("cluster.Reloaded", self._change("reload", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Reloaded", self._change("reload", {"dry_run": dry_run}, timeout))
 
     def configure(
         self, text: str, version: int, *, dry_run: bool = False, timeout: float = CHANGE_TIMEOUT
@@ -135,14 +132,14 @@ class Client(Calls):
 
     def config_back(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
         """Roll back the unconfirmed configuration change now. Raises Failed if there is none."""
-        return cast("cluster.Reloaded", self._change("config_back", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Reloaded", self._change("config_back", {"dry_run": dry_run}, timeout))
 
     def config_rewrite(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Rewritten:
         """Replace this node's corosync.conf with the active configuration. Raises Failed if it cannot be written."""
-        return cast("cluster.Rewritten", self._change("config_rewrite", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Rewritten", self._change("config_rewrite", {"dry_run": dry_run}, timeout))
 
     def rotate_key(self, timeout: float = CHANGE_TIMEOUT, *, dry_run: bool = False) -> cluster.Reloaded:
-        return cast("cluster.Reloaded", self._change("key_rotate", dry_run_argument(dry_run), timeout))
+        return cast("cluster.Reloaded", self._change("key_rotate", {"dry_run": dry_run}, timeout))
 
     def recovery(self) -> recovery_types.Recovery:
         """Describe the members and data that remain after the cluster has lost its majority.
@@ -151,14 +148,12 @@ class Client(Calls):
         """
         return cast("recovery_types.Recovery", self._query("recovery"))
 
-    def recover(self, seen: recovery_types.Recovery, who: str = "", timeout: float = 120.0) -> recovery_types.Recovered:
+    def recover(self, seen: recovery_types.Recovery, *, timeout: float = 120.0) -> recovery_types.Recovered:
         """Recover a cluster that has lost its majority, permanently keeping only the surviving members and data.
 
         seen: the result of `recovery`, which lists those members and the revision of the tree.
-        who:  the operator's name, for the cluster log. Only version 0.3.0 of the daemon uses it; later versions
-              identify the caller themselves.
         """
-        arguments = {"members": seen["members"], "revision": seen["revision"], "who": who}
+        arguments = {"members": seen["members"], "revision": seen["revision"]}
         return cast("recovery_types.Recovered", self._change("recover", arguments, timeout))
 
     def shut_down(self, within: float, timeout: float = CHANGE_TIMEOUT) -> ShutdownState:
@@ -522,7 +517,7 @@ class Client(Calls):
         until: only entries written before this Unix time.
         """
         conditions = {"user": user, "node": node, "kinds": kinds, "since": since, "until": until}
-        return cast("responses.ClusterLog", self._query("log_read", _given({"limit": limit, **conditions})))
+        return cast("responses.ClusterLog", self._query("log_read", {"limit": limit, **conditions}))
 
     def watch_log(
         self, limit: int = 0, user: str | None = None, *, node: str | None = None, kinds: Sequence[str] | None = None
@@ -531,7 +526,7 @@ class Client(Calls):
 
         user, node, kinds: as for `log`.
         """
-        arguments = _given({"limit": limit, "user": user, "node": node, "kinds": kinds})
+        arguments = {"limit": limit, "user": user, "node": node, "kinds": kinds}
         return cast("Iterator[responses.LogEntry]", self._stream("log_watch", arguments))
 
     def metrics(self, key: str = "pve2-node/", *, history: bool = False) -> responses.Metrics:
@@ -594,8 +589,3 @@ class Client(Calls):
         Raises OutcomeUnknown if only some of the messages were sent. The error's `sent` gives the count.
         """
         return cast("responses.Sent", self._change("group_send", {"group": group, "messages": messages}, timeout))
-
-
-def _given(arguments: dict[str, object]) -> dict[str, object]:
-    """Drop the arguments that are None, because an older daemon may not accept their names."""
-    return {name: value for name, value in arguments.items() if value is not None}

@@ -174,7 +174,7 @@ class NodeSection(SectionModel):
     sleep_votes: U32 | None = None  # clusterd only, like the next two (sleep_plan.py)
     sleep_boot: str = ""
     sleep_macs: str = ""
-    site: str = ""  # any text, because earlier versions accepted and ignored this key
+    site: str = ""  # any text, because old configuration files may use this key for other programs
     ring0_addr: HostAddress | None = None
     ring1_addr: HostAddress | None = None
     ring2_addr: HostAddress | None = None
@@ -286,7 +286,7 @@ class System(SectionModel):
 
     sched_rr: Switch = True
     firewall: Switch = True
-    busy_poll: str = ""  # earlier versions had this option
+    busy_poll: str = ""  # obsolete; old configuration files may have it
     priority: str = ""
     qb_ipc_type: str = ""
     move_to_root_cgroup: str = ""

@@ -61,7 +61,7 @@ EXIT_STATUS: Final[dict[str, int]] = {
 """Every error code, with the exit status of a command that fails with it."""
 
 OTHER_PROBLEM = "other"
-"""The code of a problem that an earlier version has reported without one.
+"""The code of a problem that has no code of its own.
 
 docs/reference/problem-codes.md lists all codes.
 """

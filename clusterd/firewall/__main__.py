@@ -70,9 +70,9 @@ class Follower:
         cluster = (await self._client.status())["cluster"]
         names = {one.ip: one.interface for one in interfaces.list_addresses()}
         packets = find_packets((await self._client.links())["links"], names)
-        if not cluster.get("firewall", True) or cluster.get("removed"):
+        if not cluster["firewall"] or cluster["removed"]:
             packets = frozenset()
-        elif cluster.get("trial") and self._packets:
+        elif cluster["trial"] and self._packets:
             packets |= self._packets  # the change may be rolled back
         if packets != self._packets:
             self._packets = packets

@@ -25,7 +25,7 @@ _WITHOUT_DISK = (
 
 def render(answer: Mapping[str, Any]) -> str:
     parts = ["\n".join(_cluster(cluster, answer["time"])) for cluster in answer["clusters"]]
-    if error := answer.get("disk_error"):  # a service of version 0.3.0 may still be running
+    if error := answer["disk_error"]:
         parts.insert(0, f"{_bold(f'This arbiter cannot write to its disk: {error}')}\n{_WITHOUT_DISK}")
     return "\n\n".join(parts) or "No cluster uses this arbiter yet. To set one up, run: clusterd-qnetd invite"
 

@@ -25,7 +25,7 @@ _REASONS = {reason.name.lower(): f"it {text}" for reason, text in EXPLANATIONS.i
 
 def summarize(status: Status) -> str:
     """Return a quorum summary that accounts for the arbiter, or "" if the plain vote count should be shown instead."""
-    device, quorum = status.get("qdevice"), status["quorum"]
+    device, quorum = status["qdevice"], status["quorum"]
     if device is None or not device["host"] or not device["votes"] or not quorum["members"]:
         return ""
     here = f"{len(quorum['members'])} of {len(status['nodes'])} nodes"
@@ -43,7 +43,7 @@ def summarize(status: Status) -> str:
 
 def nodes_without_arbiter(status: Status) -> list[Node]:
     """Return the online nodes that get the arbiter's vote only through other members, not directly."""
-    return [node for node in status["nodes"] if node["online"] and "NV" in (node.get("qdevice") or "").split(",")]
+    return [node for node in status["nodes"] if node["online"] and "NV" in (node["qdevice"] or "").split(",")]
 
 
 def missing_vote(status: Status, device: QuorumDevice) -> str:
@@ -76,7 +76,7 @@ def _missing_writes(status: Status, witness: WitnessInfo) -> str:
 def _holders_with_failed_disks(status: Status, witness: WitnessInfo) -> list[str]:
     """Return the names of the running nodes that have the newest writes, but left the ring after a disk failure."""
     holders = [node for node in status["nodes"] if node["id"] in witness["holders"]]
-    return [node["name"] for node in holders if node.get("gives_way") == "disk_failed"]
+    return [node["name"] for node in holders if node["gives_way"] == "disk_failed"]
 
 
 def needed_holders(status: Status, device: QuorumDevice) -> list[str]:
@@ -110,7 +110,7 @@ def witness_problem(status: Status, repair_hint: str | None = None) -> Problem |
 
     repair_hint: the fix to suggest if the newest writes were in a member's damaged store.
     """
-    device = status.get("qdevice")
+    device = status["qdevice"]
     witness = None if device is None else device["witness"]
     if device is None or witness is None or status["store"]["writable"]:
         return None
@@ -150,11 +150,8 @@ def connection_problem(
 
 
 def cannot_write(device: QuorumDevice) -> bool:
-    """Return True if the arbiter reports that it cannot write to its disk.
-
-    Daemons of version 0.3.0 do not provide this information, so the result is False for them.
-    """
-    return device["witness"] is not None and device["witness"].get("can_write") is False
+    """Return True if the arbiter reports that it cannot write to its disk."""
+    return device["witness"] is not None and device["witness"]["can_write"] is False
 
 
 def disk_problem(device: QuorumDevice | None) -> Problem | None:
@@ -173,8 +170,8 @@ def describe_disk(device: QuorumDevice) -> str:
     witness = device["witness"]
     if witness is None:
         return ""
-    if witness.get("has_record") is None:
-        return "unknown until clusterd is updated on the arbiter and on this node"
+    if witness["has_record"] is None:
+        return "unknown: the arbiter has not reported it"
     state = {True: "works", False: "cannot be written", None: "not probed yet"}[witness["can_write"]]
     return f"{state}; has {'a' if witness['has_record'] else 'no'} record of this cluster"
 

@@ -16,7 +16,7 @@ from transport.errors import Refused
 from transport.link.status import PathRow
 
 KEY = "clusterd/links"
-"""The status value with a node's report. Nodes of earlier versions have none."""
+"""The status value with a node's report."""
 INTERVAL, REFRESH = 1.0, 30.0
 State = Literal["up", "down", "disabled"]
 _STATES: tuple[State, ...] = get_args(State)

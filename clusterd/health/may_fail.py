@@ -37,8 +37,8 @@ _FIXES = {
 
 def describe_obstacle(status: Status) -> str:
     """Return a phrase that explains what limits fault tolerance, or "" if the number of votes is the only limit."""
-    tolerance = status.get("tolerance")
-    if tolerance is None or tolerance["obstacle"] not in _CAUSES:
+    tolerance = status["tolerance"]
+    if tolerance["obstacle"] not in _CAUSES:
         return ""
     names = _names(status, tolerance["concerns"])
     return _CAUSES[tolerance["obstacle"]].format(names=join_names(names) if names else "some nodes")
@@ -70,17 +70,16 @@ def describe_tolerance(status: Status, after_list: bool = False, with_arbiter: b
 
 def online_sites(status: Status) -> dict[str, list[int]]:
     """Return the online nodes of each site, sorted by site. Return nothing unless the cluster has several sites."""
-    names = sorted({site for node in status["nodes"] if (site := node.get("site"))})
-    online = {
-        name: [one["id"] for one in status["nodes"] if one["online"] and one.get("site") == name] for name in names
-    }
+    names = sorted({site for node in status["nodes"] if (site := node["site"])})
+    online = {name: [one["id"] for one in status["nodes"] if one["online"] and one["site"] == name] for name in names}
     return {name: nodes for name, nodes in online.items() if nodes and len(names) > 1}
 
 
 def describe_sites(status: Status) -> str:
     """Return a sentence about which site may fail, or "" if the cluster has no two sites or cannot write."""
-    sites, spare = online_sites(status), status["may_fail"].get("sites") if "may_fail" in status else None
-    if not sites or spare is None or status["tolerance"]["obstacle"] == "no_writes":
+    sites = online_sites(status)
+    spare = status["may_fail"]["sites"]
+    if not sites or status["tolerance"]["obstacle"] == "no_writes":
         return ""
     if not spare:
         return "No site may fail."
@@ -91,7 +90,7 @@ def describe_sites(status: Status) -> str:
 
 def site_problem(status: Status) -> Problem | None:
     """Return a warning if only some nodes have a site."""
-    missing = [node["name"] for node in status["nodes"] if not node.get("site")]
+    missing = [node["name"] for node in status["nodes"] if not node["site"]]
     if len(missing) in (0, len(status["nodes"])):
         return None
     text = f"no site is set for {join_names(missing)}, which could therefore fail together with any site"

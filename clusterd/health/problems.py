@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.config.defaults import CONFIG_FILE
 from clusterd.control import frames
-from clusterd.control.codes import OTHER_PROBLEM
 from clusterd.control.hints import after_quorum
 from clusterd.control.responses.status import Node, Problem, Status
 from clusterd.health.quorum_hint import regain_quorum
@@ -118,9 +117,9 @@ class NodeReport(NamedTuple):
         try:
             found = json.loads(data)
             links = tuple(FailedLink(int(link), int(peer), str(reason)) for link, peer, reason in found["links"])
-            restart, fencing = tuple(map(str, found["restart"])), tuple(map(str, found.get("fencing", ())))
-            onsets = {kind: time for kind, since in found.get("onsets", {}).items() if (time := _read_time(since))}
-            lossy = tuple((int(link), int(peer)) for link, peer in found.get("lossy", ()))
+            restart, fencing = tuple(map(str, found["restart"])), tuple(map(str, found["fencing"]))
+            onsets = {kind: time for kind, since in found["onsets"].items() if (time := _read_time(since))}
+            lossy = tuple((int(link), int(peer)) for link, peer in found["lossy"])
             report = cls(links, restart, tuple(map(_read_problem, found["problems"])), fencing, onsets, lossy)
             frames.pack({"report": report})  # fails if `status` could not send it to clients
             return report
@@ -136,8 +135,8 @@ def _read_problem(found: Mapping[str, object]) -> Problem:
         node if isinstance(node, int) else None,
         str(found["text"]),
         None if fix is None else str(fix),
-        code=str(found.get("code") or OTHER_PROBLEM),
-        since=_read_time(found.get("since")),
+        code=str(found["code"]),
+        since=_read_time(found["since"]),
     )
     if "cause" in found:
         problem["cause"] = str(found["cause"])
@@ -145,7 +144,7 @@ def _read_problem(found: Mapping[str, object]) -> Problem:
 
 
 def _read_time(found: object) -> float:
-    """Return a Unix time that another node has reported, or 0 if it is missing or out of range."""
+    """Return a Unix time that another node has reported, or 0 if it is invalid or out of range."""
     return float(found) if isinstance(found, int | float) and 0 < found < 1 << 33 else 0.0
 
 
@@ -182,10 +181,10 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
     paths: maps each node to one failed network path to it. Nodes without a failed path are omitted.
     """
     cluster, quorum, me = status["cluster"], status["quorum"], status["node"]["id"]
-    if removed := cluster.get("removed"):
+    if removed := cluster["removed"]:
         text = f"{removed['by']} removed this node from the cluster"
         return [error("quorum", me, text, "clusterctl leave, then clusterctl join ADDR", code="node_removed")]
-    if cluster.get("standalone"):
+    if cluster["standalone"]:
         fix = "clusterctl create NAME for a new cluster, or clusterctl join ADDR to join one"
         return [warning("quorum", me, "this host is not in a cluster", fix, code="standalone")]
     if "Forced" in quorum["flags"]:
@@ -195,7 +194,7 @@ def quorum_problems(status: Status, paths: Mapping[int, PathRow]) -> list[Proble
     if not quorum["quorate"] and not found:
         text = f"not quorate: {quorum['reason']}"
         found.append(error("quorum", None, text, "clusterctl explain quorum", code="no_quorum"))
-    if trial := cluster.get("trial"):
+    if trial := cluster["trial"]:
         left = round(trial["until"] - status["time"])
         ends = f"will be rolled back in {left} s" if left > 0 else "is being rolled back"
         missing = f": {'; '.join(trial['missing'])}" if trial["missing"] else " unless all nodes confirm it"
@@ -212,10 +211,10 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
     make = warning if status["quorum"]["quorate"] else error
     is_away = gives_way(status)
     for node in status["nodes"]:
-        if node.get("gives_way"):
+        if node["gives_way"]:
             found.append(_give_way_problem(node))
             continue
-        if not is_missing(node) or node.get("too_slow") or (is_away and node["id"] not in paths):
+        if not is_missing(node) or node["too_slow"] or (is_away and node["id"] not in paths):
             continue
         if node["local"]:  # no ring has formed yet
             text = f"{node['name']} has not joined the others yet"
@@ -227,7 +226,7 @@ def _offline_nodes(status: Status, paths: Mapping[int, PathRow]) -> list[Problem
                 f"Start {node['name']}. If it is permanently lost, wake all other nodes, then: "
                 "clusterctl recover --dry-run"
             )
-        hold = f" ({node['reason']})" if node.get("reason") else ""
+        hold = f" ({node['reason']})" if node["reason"] else ""
         found.append(make("quorum", node["id"], f"{text}{hold}", fix, code="node_offline"))
     return found
 
@@ -242,7 +241,7 @@ def slow_network_problem(status: Status, shortfall: Shortfall | None) -> Problem
         steps = f"{shortfall.remedy}, raise config_version by one, and run `clusterctl node restart`"
         fix = f"On every node, run `clusterctl config rewrite`, then make the same change in {CONFIG_FILE}: {steps}"
         return make("quorum", None, str(shortfall), fix, code="network_too_slow")
-    if any(node.get("too_slow") for node in status["nodes"]):
+    if any(node["too_slow"] for node in status["nodes"]):
         text = "the network is too slow for the current timeouts, so the cluster is raising them"
         return make("quorum", None, text, None, code="network_too_slow")
     return None
@@ -262,7 +261,7 @@ def unreadable_problem(status: Status, reason: str) -> Problem | None:
 
 def gives_way(status: Status) -> bool:
     """Return True if this node is staying out of the cluster's ring because its disk has failed."""
-    return any(node["local"] and node.get("gives_way") for node in status["nodes"])
+    return any(node["local"] and node["gives_way"] for node in status["nodes"])
 
 
 def _give_way_problem(node: Node) -> Problem:

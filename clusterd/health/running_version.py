@@ -6,7 +6,7 @@ import json
 from typing import NamedTuple
 
 KEY = "clusterd/version"
-"""The status value with a node's RunningVersion. Nodes of earlier versions have none."""
+"""The status value with a node's RunningVersion."""
 
 
 class RunningVersion(NamedTuple):

@@ -52,11 +52,11 @@ class VerdictSummary:
 
     def _describe_quorum(self, status: Status, options: QuorumOptions) -> str:
         quorum, cluster, store = status["quorum"], status["cluster"], status["store"]
-        if removed := cluster.get("removed"):
+        if removed := cluster["removed"]:
             return f"{removed['by']} removed this node from the cluster, which continues without it."
         if "Forced" in quorum["flags"]:
             return "Local mode: this node works on its own and ignores the other nodes."
-        if cluster.get("standalone"):
+        if cluster["standalone"]:
             return "This host is not in a cluster."
         if gives_way(status):
             return f"Not quorate: {GIVING_WAY}."

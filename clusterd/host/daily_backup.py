@@ -37,7 +37,7 @@ def read_last_run() -> LastRun | None:
         return None
     with suppress(FileNotFoundError), RESULT.open("rb") as file:  # a full disk leaves it empty
         return LastRun(file.read(100).strip() != b"success", RESULT.stat().st_mtime)
-    return LastRun(False, max(enabled, TIMER.stat().st_ctime))  # or the unit's update: version 0.3.0 wrote no result
+    return LastRun(False, max(enabled, TIMER.stat().st_ctime))  # or the last update of its unit
 
 
 def encode_last_success() -> bytes:

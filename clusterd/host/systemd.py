@@ -16,10 +16,7 @@ from collections.abc import Iterable
 from transport.io.repeat import Repeater
 
 RESTART_SIGNAL = signal.SIGINT
-"""Stops a service that will be started again at once (RestartKillSignal= in its unit).
-
-Version 0.3 stops cleanly on this signal too. That matters because the units of an update already apply to it.
-"""
+"""Stops a service that will be started again at once (RestartKillSignal= in its unit)."""
 
 
 class Notifier:

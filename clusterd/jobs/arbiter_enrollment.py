@@ -49,9 +49,8 @@ def enroll(
 
     permission: a token from `clusterd-qnetd invite`, or the cluster's current credentials.
     nodes:      the public keys of the nodes that will have the new key.
-    former:     None to request a regular key. Any other value requests a provisional key, which arbiters of version
-                0.3.0 do not support. Pass the original cluster's certificate if this cluster was restored from a
-                backup, and b"" if it was not.
+    former:     None to request a regular key. Any other value requests a provisional key. Pass the original
+                cluster's certificate if this cluster was restored from a backup, and b"" if it was not.
 
     Raises UsageError if the token is invalid.
     Raises Denied if the arbiter refuses the request or is not the expected arbiter.
@@ -67,27 +66,18 @@ def enroll(
     return credentials
 
 
-def check_token(host: str, port: int, cluster: str, token: str, former: bytes) -> bool:
-    """Check a token without using it up. Return False if the arbiter does not support this check.
-
-    Raises the same errors as `enroll`.
-    """
-    return _ask(host, port, cluster, token, Stage.CHECK, b"", former).stage == Stage.CHECK
+def check_token(host: str, port: int, cluster: str, token: str, former: bytes) -> None:
+    """Check a token without using it up. Raises the same errors as `enroll`."""
+    _ask(host, port, cluster, token, Stage.CHECK, b"", former)
 
 
 def is_enrolled(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> bool:
     """Return True if the arbiter accepts this key. Raises Failed if it cannot be reached."""
     try:
-        if _ask(host, port, cluster, credentials, Stage.CHECK).stage == Stage.CHECK:
-            return True
-        with connect(host, port, cluster, credentials) as secured:  # 0.3.0 answers this only for an accepted key
-            secured.sendall(encode(Message(MessageKind.ECHO_REQUEST, seq=2)))
-            with contextlib.suppress(WireError, OSError):
-                _receive(secured, MessageKind.SERVER_ERROR)
-                return True
+        _ask(host, port, cluster, credentials, Stage.CHECK)
     except Denied:
-        pass
-    return False
+        return False
+    return True
 
 
 def confirm(host: str, port: int, cluster: str, credentials: DeviceCredentials) -> None:

@@ -51,8 +51,8 @@ def renew_key(client: Client, dry_run: bool = False, replace: bool = False) -> s
     if where is None or (present.nodes <= listed and not replace) or not present.nodes:
         return ""
     if not dry_run:
-        device = client.status().get("qdevice")
-        host = (device and device.get("address")) or where.host  # the name server may be down
+        device = client.status()["qdevice"]
+        host = (device and device["address"]) or where.host  # the name server may be down
         fresh = arbiter_enrollment.enroll(host, where.port, config.cluster_name, present, listed)
         try:
             write_credentials(client, fresh, revision)

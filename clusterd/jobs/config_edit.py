@@ -85,7 +85,7 @@ def wait_for_confirmation(client: Client, active: Reloaded, waiting: Waiting) ->
     Raises Failed if the change was rolled back, and OutcomeUnknown if the wait times out.
     """
     outcome = cast("Reconfigured", {**active, "confirmed": None})
-    if (window := active.get("confirm_s")) is None:
+    if (window := active["confirm_s"]) is None:
         return outcome
     try:
         with waiting():

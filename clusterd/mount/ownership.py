@@ -45,7 +45,7 @@ class Ownership:
         if mark is not None:
             self.node_name = mark["node"]
             if not self._fixed_group:
-                self.group = mark.get("group") or 0  # older daemons do not send it
+                self.group = mark["group"] or 0
         return (self.node_name, self.group, self.writable) != before
 
     def link_target(self, link: str) -> bytes:

@@ -87,7 +87,7 @@ class Timeouts(Service):
 
     # -- state -----------------------------------------------------------------------------------------------
 
-    def reason(self, now: float) -> str:
+    def reason(self) -> str:
         """Return why the token timeout has its present value, as a phrase."""
         config = self._context.active_config.config
         if not config.timing.is_chosen:
@@ -116,12 +116,12 @@ class Timeouts(Service):
             return outside
         return {row.peer for row in self._links.path_rows() if row.code is PathCode.SLOW} - self._links.reachable()
 
-    def shortfall_with(self, round_trips: list[float], now: float) -> Shortfall | None:
+    def shortfall_with(self, round_trips: list[float]) -> Shortfall | None:
         """Return why a host with these round trips to the members could not join their ring, or None if it could."""
         need = timeout_policy.joining_need(round_trips, self._known_rotation)
         return self._find_shortfall(max(round_trips), self._known_rotation + min(round_trips) / 2, need)
 
-    def token_with(self, round_trips: list[float], now: float) -> float:
+    def token_with(self, round_trips: list[float]) -> float:
         """Return the token timeout that the cluster would use after a host with these round trips has joined."""
         need = timeout_policy.joining_need(round_trips, self._known_rotation)
         present = self._context.active_config.config.transport.totem.token

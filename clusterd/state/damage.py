@@ -212,8 +212,10 @@ def save_copies(state: Path, identity: bytes, keyring: Keyring, log: Log) -> Non
 class _StateDirectory:
     """Reads the state files and their spare copies.
 
-    clusterd 0.3 does not update the spare copies. They are therefore ignored if that version may have run since they
-    were written. This is assumed if the node's identity has changed, or if its ring numbers are newer than the spare's.
+    An old directory may have been written by clusterd 0.3, which did not update the spare copies. They are ignored if
+    that version may have run since they were written.
+
+    This is assumed if the node's identity has changed, or if its ring numbers are newer than the spare's.
     """
 
     def __init__(self, path: Path, identity: bytes | None) -> None:
@@ -245,7 +247,7 @@ class _StateDirectory:
                 yield Damage(path, f"{_describe(path, data)} and has no usable copy", content, loss=RECORDS[name].loss)
 
     def _has_existed(self, name: str) -> bool:
-        """Return True if a missing file used to exist. Version 0.3 does not create a file until it is needed."""
+        """Return True if a missing file used to exist. In a directory of version 0.3, unused files are absent."""
         if self._complete or (not self._outdated and spare_files.spare_of(self._path / name).exists()):
             return True
         # The first ring needs `ringseq`. `promises` is written with the first quorum, which an epoch needs too.

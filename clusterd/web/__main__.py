@@ -145,10 +145,9 @@ async def _keep_certificate_current(
         try:
             status = await client.status()  # names can change while the client is connected
             cluster, node = status["cluster"], status["node"]["name"]
-            identity.nodes = status["nodes"]
             if await identity.refresh(client):
                 log.info("certificate: loaded")
-            alone = cluster.get("standalone")  # not in a cluster
+            alone = cluster["standalone"]  # not in a cluster
             discovery_server.answer = (
                 b"" if alone else discovery.encode_reply(cluster["name"], node, identity.cluster_mark)
             )
@@ -223,7 +222,7 @@ class Server(uvicorn.Server):
             Entrance(
                 listening,
                 lambda: limits.LimitedConnection(self.config, self.server_state, self.lifespan.state),
-                lambda address: self.config.ssl and self._identity.context_for(address),
+                self.config.ssl,
                 lambda name: name == "localhost" or self._identity.is_own_name(name),
             )
             for listening in sockets or ()

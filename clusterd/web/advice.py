@@ -20,7 +20,7 @@ from clusterd.web.absence import silent_since
 
 def is_in_cluster(status: Status) -> bool:
     cluster = status["cluster"]
-    return not (cluster.get("standalone") or cluster.get("removed") or "Forced" in status["quorum"]["flags"])
+    return not (cluster["standalone"] or cluster["removed"] or "Forced" in status["quorum"]["flags"])
 
 
 def suggest_growth(status: Status) -> Literal["", "first", "second"]:
@@ -33,7 +33,7 @@ def suggest_growth(status: Status) -> Literal["", "first", "second"]:
         return ""
     if len(status["nodes"]) == 1:
         return "first"
-    if not len(status["nodes"]) == len(status["quorum"]["members"]) == 2 or "may_fail" not in status:
+    if not len(status["nodes"]) == len(status["quorum"]["members"]) == 2:
         return ""
     return "second" if not status["may_fail"]["nodes"] and status["tolerance"]["obstacle"] == "votes" else ""
 
@@ -50,7 +50,7 @@ def find_missing(status: Status, links: Sequence[Link]) -> list[dict[str, Any]]:
 
 def describe_arbiter(status: Status) -> dict[str, Any] | None:
     """Return the arbiter's state with explanations, or None if no quorum device is configured."""
-    device = status.get("qdevice")
+    device = status["qdevice"]
     if device is None:
         return None
     return {
@@ -61,5 +61,5 @@ def describe_arbiter(status: Status) -> dict[str, Any] | None:
         "cannot_write": cannot_write(device),
         "needed": needed_holders(status, device),
         "fix": setup_command(device) if device["state"] == "refused" else "",
-        "voters": [node["name"] for node in status["nodes"] if "V" in (node.get("qdevice") or "").split(",")],
+        "voters": [node["name"] for node in status["nodes"] if "V" in (node["qdevice"] or "").split(",")],
     }

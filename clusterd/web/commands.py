@@ -256,7 +256,7 @@ class Commands:
 def _session_of(credential: str) -> str:
     """Return the name of a ticket's session. Return an API token unchanged."""
     ticket = Ticket.parse(credential)
-    return credential if ticket is None else ticket.session_name
+    return credential if ticket is None else ticket.session
 
 
 def _check_values(order: Order) -> None:

@@ -34,7 +34,7 @@ class Entrance:
     """Accepts connections until `close`.
 
     protocol:    creates the protocol that serves a connection.
-    context_for: returns the TLS settings for a client's address; None to serve it without TLS.
+    context:     the TLS settings; None to serve without TLS.
     is_own_name: returns True for a host name of this node.
     """
 
@@ -42,12 +42,12 @@ class Entrance:
         self,
         listening: socket.socket,
         protocol: Callable[[], asyncio.Protocol],
-        context_for: Callable[[str], ssl.SSLContext | None],
+        context: ssl.SSLContext | None,
         is_own_name: Callable[[str], bool],
     ) -> None:
         self._listening = listening
         self._protocol = protocol
-        self._context_for = context_for
+        self._context = context
         self._is_own_name = is_own_name
         self._loop = asyncio.get_running_loop()
         self._starting: set[asyncio.Task[None]] = set()
@@ -68,23 +68,22 @@ class Entrance:
             await self._readable(self._listening)
             for _ in range(_BURST):
                 try:
-                    connection, address = self._listening.accept()
+                    connection, _ = self._listening.accept()
                 except (BlockingIOError, ConnectionError):
                     break
                 except OSError:
                     await asyncio.sleep(_PAUSE)
                     break
-                task = log_failure(self._loop.create_task(self._start(connection, address[0])))
+                task = log_failure(self._loop.create_task(self._start(connection)))
                 self._starting.add(task)
                 task.add_done_callback(self._starting.discard)
 
-    async def _start(self, connection: socket.socket, address: str) -> None:
+    async def _start(self, connection: socket.socket) -> None:
         """Hand a connection to its protocol. If the client sends plain HTTP instead of TLS, answer and close it."""
         with contextlib.suppress(OSError), contextlib.ExitStack() as owned:  # includes timeouts and errors of TLS
             owned.enter_context(connection).setblocking(False)
-            context = self._context_for(address)
             async with asyncio.timeout(limits.HANDSHAKE_TIMEOUT):
-                if context is not None:
+                if self._context is not None:
                     await self._readable(connection)
                     if connection.recv(1, socket.MSG_PEEK) != _TLS_HANDSHAKE:
                         await self._redirect(connection)
@@ -93,8 +92,8 @@ class Entrance:
                 await self._loop.connect_accepted_socket(
                     self._protocol,
                     connection,
-                    ssl=context,
-                    ssl_shutdown_timeout=limits.SHUTDOWN_TIMEOUT if context else None,
+                    ssl=self._context,
+                    ssl_shutdown_timeout=limits.SHUTDOWN_TIMEOUT if self._context else None,
                 )
 
     async def _redirect(self, connection: socket.socket) -> None:

@@ -19,9 +19,9 @@ from transport.errors import BadArgument
 def predict_losses(status: Status) -> dict[int, bool]:
     """Return, for each online node, whether the other nodes could still write without it.
 
-    The result is empty if the cluster cannot write now, or if the daemon is too old to make this prediction.
+    The result is empty if the cluster cannot write now.
     """
-    if "may_fail" not in status or status["tolerance"]["obstacle"] == "no_writes" or not is_in_cluster(status):
+    if status["tolerance"]["obstacle"] == "no_writes" or not is_in_cluster(status):
         return {}
     return {node["id"]: node["id"] in status["may_fail"]["nodes"] for node in status["nodes"] if node["online"]}
 
@@ -48,9 +48,10 @@ async def predict_removal(cluster: AsyncClient, status: Status, removed: int) ->
     votes = {**status["quorum"]["votes"], "expected": expected, "total": total, "quorum": needed}
     members = [node["id"] for node in online]
     quorum = {**status["quorum"], "votes": votes, "members": members, "quorate": total >= needed}
-    then: Status = {**status, "nodes": left, "quorum": quorum}  # type: ignore[typeddict-item]
+    without_sites = [{**node, "site": None} for node in left]  # failures of whole sites are not predicted here
+    then: Status = {**status, "nodes": without_sites, "quorum": quorum}  # type: ignore[typeddict-item]
     forecast = QuorumForecast(options, cluster_state(then, options), str)
     spare = [node for node in members if len(members) > 1 and forecast.after_loss([node]).quorate]
-    then["may_fail"] = {"nodes": spare, "arbiter": None}
+    then["may_fail"] = {"nodes": spare, "arbiter": None, "sites": []}
     then["tolerance"] = {"count": forecast.tolerated_failures(), "obstacle": "votes", "concerns": []}
     return VerdictSummary().text(then, options)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Any, NamedTuple
 
-from clusterd.client import AsyncClient, UsageError
+from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Node, Status
 from clusterd.health import link_report
 from clusterd.health.link_report import ReportedLink
@@ -37,7 +37,7 @@ class NetworkMap(NamedTuple):
     links:   the numbers of all links.
     faults:  the paths that are down or slow, worst first.
     total:   the number of reported paths.
-    silent:  the names of the online nodes that have published no link report, because they run an older version.
+    silent:  the names of the online nodes that have not published a link report yet.
     reports: the paths that each online node has reported, by node id and then by (peer, link).
     """
 
@@ -52,10 +52,7 @@ async def read_map(cluster: AsyncClient, status: Status) -> NetworkMap:
     """Read the reports of all nodes. Paths to offline nodes are left out, because they are expected to be down."""
     names = {node["id"]: node["name"] for node in status["nodes"] if node["online"]}
     ids = {name: ident for ident, name in names.items()}
-    try:
-        values = (await cluster.values(link_report.KEY))["values"]
-    except UsageError:  # the daemon still runs the previous version
-        values = []
+    values = (await cluster.values(link_report.KEY))["values"]
     reports = {
         ids[value["node"]]: {
             (row.peer, row.link): row for row in link_report.decode(value["data"]) if row.peer in names

@@ -14,9 +14,7 @@ import ssl
 import sys
 from collections.abc import Iterable
 
-from clusterd.auth.rate_limit import canonical_address
 from clusterd.client import AsyncClient, Failed
-from clusterd.control.responses.status import Node
 from clusterd.host.certificate_fields import read_certificate
 from clusterd.host.own_certificate import OwnCertificate, UnusableError, covers, load_own_certificate
 from clusterd.host.tls import load_certificate, server_context
@@ -43,10 +41,7 @@ class Identity:
         """Identifies the cluster's certificate authority, to distinguish clusters with the same name."""
         self.own_problem = ""
         """Why the own certificate in the tree cannot be used, or ""."""
-        self.nodes: list[Node] = []
-        """The nodes of the cluster."""
         self._text = ""
-        self._cluster_context = server_context()  # never changes to the own certificate
         self._names: frozenset[str] = frozenset()
         self._other_names = frozenset(name.lower() for name in other_names)
         self._own_files = "", ""
@@ -55,19 +50,6 @@ class Identity:
     def is_own_name(self, host: str) -> bool:
         """Return True if one of the node's certificates or `other_names` covers this host name."""
         return covers(self._names, host) or covers(self._other_names, host) or self._is_in_own_certificate(host)
-
-    def context_for(self, address: str) -> ssl.SSLContext:
-        """Return the TLS context for a client at this address.
-
-        Other nodes always receive the certificate signed by the cluster's certificate authority, even if the custom
-        certificate covers this node's name. The reason is that nodes running version 0.3 request that name (SNI) when
-        they open a terminal, but trust only the cluster's authority.
-        """
-        if any(node["local"] and self._is_in_own_certificate(node["name"]) for node in self.nodes):
-            address = canonical_address(address)
-            if any(address in node["addresses"] for node in self.nodes if not node["local"]):
-                return self._cluster_context
-        return self.context
 
     async def refresh(self, client: AsyncClient) -> bool:
         """Load the node's current certificates. Return True if any of them has changed.
@@ -85,13 +67,12 @@ class Identity:
             return changed
         try:
             # Try a new context first, because a failure would leave the current one in an inconsistent state.
-            context = server_context()
-            load_certificate(context, text.encode())
+            load_certificate(server_context(), text.encode())
             self._names = read_certificate(found["certificate"].encode()).names
             load_certificate(self.context, text.encode())
         except (ssl.SSLError, ValueError):
             raise Failed("this node's certificate and key do not match", "run `clusterctl updatecerts`") from None
-        self._text, self._cluster_context = text, context
+        self._text = text
         self.loaded.set()
         self.cluster_mark = hashlib.sha256((found["authority"] or "").encode()).hexdigest()[:16]
         return True

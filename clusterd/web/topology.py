@@ -73,7 +73,7 @@ def lay_out(status: Status, reports: Reports) -> Topology:
         sides.append(Side("Sleeping" if all(map(is_asleep, away)) else "Unreachable", width + 8, WIDTH - width - 8, ""))
     members = dict(zip((node["id"] for node in here), _place_members(here, width), strict=True))
     lines = [line for a, b in combinations(members, 2) for line in _connect(a, b, members, reports)]
-    arbiter, device = None, status.get("qdevice")
+    arbiter, device = None, status["qdevice"]
     if device is not None and device["host"]:
         arbiter = Dot("arbiter", width // 2, HEIGHT + 24, "good" if device["casting"] else "bad")
         lines += [_connect_arbiter(node, members[node["id"]], arbiter) for node in here]
@@ -120,6 +120,6 @@ def _connect(a: int, b: int, dots: Mapping[int, Dot], reports: Reports) -> Itera
 
 
 def _connect_arbiter(node: Node, dot: Dot, arbiter: Dot) -> Line:
-    votes = "V" in (node.get("qdevice") or "").split(",")
+    votes = "V" in (node["qdevice"] or "").split(",")
     title = f"{dot.name} {'has' if votes else 'does not have'} the arbiter's vote"
     return Line(dot.x, dot.y, arbiter.x, arbiter.y, "standby" if votes else "down", title)

@@ -67,7 +67,7 @@ async def set_rule(
             f"name at least {'two guests' if least > 1 else 'one guest'}", "see `clusterctl guest rule --help`"
         )
     names = tuple(sorted({(await tree.require_node(cluster, name))["name"] for name in nodes}))
-    if unknown := sorted(set(sites) - {node.get("site") for node in (await cluster.nodes())["nodes"]}):
+    if unknown := sorted(set(sites) - {node["site"] for node in (await cluster.nodes())["nodes"]}):
         raise NotFound(f"no node belongs to the site {unknown[0][:40]}", "run `clusterctl node set NODE --site NAME`")
     while True:
         for vmid in guests if kind != "remove" else ():

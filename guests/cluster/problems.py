@@ -124,7 +124,7 @@ def _to_problem(trouble: Trouble, node: int | None) -> Problem:
 
 
 def _offline_since(status: Status, node: int) -> int:
-    times = (one["since"] for one in status.get("problems", ()) if (one["code"], one["node"]) == ("node_offline", node))
+    times = (one["since"] for one in status["problems"] if (one["code"], one["node"]) == ("node_offline", node))
     return int(next(times, _started(status)))
 
 

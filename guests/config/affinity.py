@@ -35,7 +35,7 @@ class Rule(NamedTuple):
         return format_keys({key: " ".join(map(str, words)) for key, words in self._asdict().items() if words})
 
     def allows(self, node: Node) -> bool:
-        return not (self.nodes or self.sites) or node["name"] in self.nodes or node.get("site") in self.sites
+        return not (self.nodes or self.sites) or node["name"] in self.nodes or node["site"] in self.sites
 
 
 def parse_rule(text: str) -> Rule:

@@ -22,7 +22,7 @@ _UNSAFE_OPTIONS = {
 
 def configured_votes(status: Status) -> int:
     """Return the total votes of all nodes and the arbiter, ignoring quorum options and `clusterctl expected`."""
-    device = status.get("qdevice")
+    device = status["qdevice"]
     return sum(node["votes"] for node in status["nodes"]) + (device["votes"] if device else 0)
 
 

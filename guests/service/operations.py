@@ -110,7 +110,7 @@ async def _run(host: Host, call: Call, request: dict[str, Any]) -> Answer:
     if name not in OPERATIONS or not isinstance(arguments, dict):
         raise UsageError(f"this version of clusterd-guests does not know the operation {name}", "update all nodes")
     await require_own_management(host.cluster)
-    if name in _CHANGE_OWNERS and (status := await host.cluster.status())["cluster"].get("joining"):
+    if name in _CHANGE_OWNERS and (status := await host.cluster.status())["cluster"]["joining"]:
         raise Conflict(f"{status['node']['name']} is still joining the cluster", "run the command again afterwards")
     if call.lost or call.cancelled:
         raise Failed("aborted on request")

@@ -155,7 +155,7 @@ class Supervisor:
                 self._begin(vmid, "cleanup", partial(reattach.finish_interrupted, host, vmid), pause=1.0)
             elif instance.status != "running" and not instance.process.is_paused():
                 self._begin(vmid, "status", instance.read_status, pause=1.0)
-        if view.status["cluster"].get("joining"):  # the tree may lack its guests, and may be exchanged again
+        if view.status["cluster"]["joining"]:  # the tree may lack its guests, and may be exchanged again
             self._missing_since.clear()
         elif view.status["quorum"]["quorate"]:
             self._prepare_store(view)

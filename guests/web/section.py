@@ -83,7 +83,7 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
         "file": guest.path,
         "is_orphan": is_orphan,
         "recovery_nodes": await read_recovery_nodes(cluster, guest) if is_orphan else [],
-        "problems": [one for one in status.get("problems", ()) if one.get("guest") == vmid],
+        "problems": [one for one in status["problems"] if one.get("guest") == vmid],
         "managed_elsewhere": await find_other_manager(cluster),
     }
 

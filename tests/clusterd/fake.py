@@ -10,13 +10,16 @@ from collections.abc import Callable
 from typing import Any
 
 from cfs.errors import Conflict, Denied, Exists, NoSuchEntry
+from cfs.limits import LEVEL
 from clusterd.auth.credentials import Authority, Peer
 from clusterd.control.errors import describe
 from clusterd.control.log_kinds import kind_of
 from clusterd.control.requests.joining import JoiningHost
+from clusterd.server.handlers.pending_changes import NO_TRIAL
 from clusterd.server.handlers.record import Record
 from tests.clusterd.fake_files import FakeFiles
 from tests.clusterd.fake_network import FakeNetwork
+from transport.config import DEFAULT_TOKEN
 from transport.core import SilentLog
 from transport.errors import BadArgument, NoQuorum, OutcomeUnknown
 from transport.groups import Reason
@@ -212,9 +215,10 @@ class FakeBackend(FakeFiles):
         return self.programs
 
     def device(self) -> Any:
-        witness = {"holders": [1], "reason": None, "wait_s": 0.0}
+        witness = {"holders": [1], "reason": None, "wait_s": 0.0, "can_write": None, "has_record": None, "record": None}
         return {
             "host": "10.0.0.9",
+            "address": None,
             "port": 5403,
             "algorithm": "ffsplit",
             "tie_breaker": "lowest",
@@ -241,6 +245,14 @@ class FakeBackend(FakeFiles):
                     "local": i == self.node_id,
                     "addresses": [f"127.77.0.{i}", f"127.77.1.{i}"],
                     "lag": 0 if i in self.members else None,
+                    "site": None,
+                    "held_until": None,
+                    "reason": None,
+                    "level": None,
+                    "qdevice": None,
+                    "gives_way": None,
+                    "mode": "active",
+                    "too_slow": False,
                 }
                 for i in (1, 2, 3)
             ]
@@ -271,6 +283,7 @@ class FakeBackend(FakeFiles):
             "mtu": 1500 if up else None,
             "since": time.time() - 12.5,
             "reason": None if up else "no pong for 0.3 s",
+            "reason_code": None,
             "tx_packets": 1200,
             "rx_packets": 1100,
             "tx_bytes": 123456,
@@ -297,9 +310,22 @@ class FakeBackend(FakeFiles):
                 "secure_auth": True,
                 "standalone": False,
                 "removed": None,
+                "joining": False,
+                "trial": None,
+                "last_trial": None,
+                "firewall": False,
                 "terminal": self.terminal,
+                "fencing": [],
             },
-            "ring": {"id": "1.1a8", "phase": "operational", "members": list(self.members), "detection_s": 0.84},
+            "ring": {
+                "id": "1.1a8",
+                "phase": "operational",
+                "members": list(self.members),
+                "route": list(self.members),
+                "detection_s": 0.84,
+                "token_s": DEFAULT_TOKEN,
+                "token_reason": "the default",
+            },
             "quorum": self.quorum(),
             "nodes": self.nodes()["nodes"],
             "store": {
@@ -317,11 +343,18 @@ class FakeBackend(FakeFiles):
                 "held_only_by": [],
                 "received": None,
                 "alarm": False,
+                "level": LEVEL,
+                "verified": None,
+                "copies": len(self.members) if self.quorate else 0,
+                "max_entries": 100_000,
+                "max_bytes": 128 << 20,
             },
             "verdict": "Quorate: 3 of 3 votes, 2 needed. Any one node may fail.",
-            "may_fail": {"nodes": list(self.members) if spare else [], "arbiter": None},
+            "may_fail": {"nodes": list(self.members) if spare else [], "arbiter": None, "sites": []},
             "tolerance": {"count": spare, "obstacle": "votes" if self.quorate else "no_writes", "concerns": []},
             "problems": [],
+            "qdevice": None,
+            "loop": {"limit_s": 0.1, "late": 0, "late_s": 0.0, "late_longest_s": 0.0, "waited_s": 0.0},
             "build": "interpreted",
         }
 
@@ -365,7 +398,7 @@ class FakeBackend(FakeFiles):
 
     async def reload(self, dry_run: bool = False) -> Any:
         await self._gate("")
-        return {"config_version": 2, "changed": ["totem.token"], "needs_restart": []}
+        return {"config_version": 2, "changed": ["totem.token"], "needs_restart": [], **NO_TRIAL}
 
     async def configure(self, text: bytes, version: int, dry_run: bool) -> Any:
         await self._gate("")
@@ -373,7 +406,7 @@ class FakeBackend(FakeFiles):
             raise Conflict("configuration version 1 is active")
         if not dry_run:
             self.config = text.decode()
-        return {"config_version": 1 if dry_run else 2, "changed": ["totem.token"], "needs_restart": []}
+        return {"config_version": 1 if dry_run else 2, "changed": ["totem.token"], "needs_restart": [], **NO_TRIAL}
 
     def web_identity(self) -> Any:
         return {"certificate": "PEM", "key": "PEM", "authority": None}
@@ -384,7 +417,7 @@ class FakeBackend(FakeFiles):
 
     async def config_back(self, dry_run: bool = False) -> Any:
         await self._gate("")
-        return {"config_version": 3, "changed": ["totem.token"], "needs_restart": []}
+        return {"config_version": 3, "changed": ["totem.token"], "needs_restart": [], **NO_TRIAL}
 
     async def rewrite_config(self, dry_run: bool = False) -> Any:
         await self._gate("")
@@ -396,7 +429,7 @@ class FakeBackend(FakeFiles):
     async def recovery(self) -> Any:
         """Return the state of a cluster without the nodes in `self.lost`."""
         copy = {"reliable": True, "same": True, "revision": self.revision, "log_index": 9, "epoch": "1.1", "era": 0}
-        copy["unsettled"] = 0
+        copy |= {"unsettled": 0, "partial": False}
         gone = {"holds_data": True, "answers": False, "last_heard": 1.5, "ahead": False} | self.lost_state
         members = [node for node in self.members if node not in self.lost]
         return {
@@ -417,18 +450,28 @@ class FakeBackend(FakeFiles):
             "removed": [],
             "gone": list(self.lost),
             "may_be_lost": 2 * len(self.lost) > len(self.members),
+            "arbiter": None,
+            "removes_arbiter": False,
             "refused": None,
+            "loss": None,
         }
 
     async def recover(self, members: list[int], revision: int, who: str, pid: int) -> Any:
         await self._gate("")
         self.calls.append(f"recover {members} {revision} {who}")
         done = [{"what": "nodes", "text": "n2, n3 removed"}]
-        return {"done": done, "remaining": self.remaining, "era": 1, "members": members, "config_version": 2}
+        return {
+            "done": done,
+            "remaining": self.remaining,
+            "era": 1,
+            "members": members,
+            "config_version": 2,
+            "loss": None,
+        }
 
     async def rotate_key(self, dry_run: bool = False) -> Any:
         await self._gate("")
-        return {"config_version": 2, "changed": ["cluster key"], "needs_restart": []}
+        return {"config_version": 2, "changed": ["cluster key"], "needs_restart": [], **NO_TRIAL}
 
     # closed process groups of this node alone: everything is in order at once
 

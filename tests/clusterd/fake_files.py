@@ -243,7 +243,7 @@ class FakeFiles:
 
     async def discarded(self) -> Any:
         aside = {"time": 1.5, "id": "1.1a4", "revisions": [40, 44], "entries": 3, "file": "discarded/1.1a4.tar"}
-        return {"discarded": self.set_aside or [aside | {"kind": "tail", "reason": "a merge"}]}
+        return {"discarded": self.set_aside or [aside | {"kind": "tail", "reason": "a merge", "planned": False}]}
 
     async def read_discarded(self, ident: str, path: str) -> Any:
         """Return one item with these files: path -> content."""

@@ -24,6 +24,8 @@ def row(name: str = "n2", link: int = 0, **changed: Any) -> dict[str, Any]:
         "mtu_there": 1500,
         "mtu_back": 1500,
         "mtu_wanted": 1500,
+        "trains_there": None,
+        "trains_back": None,
         **changed,
     }
 

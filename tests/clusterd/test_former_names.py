@@ -1,4 +1,4 @@
-"""Installed scripts and programs of version 0.3.0 import these names from the current version."""
+"""Installed scripts and programs of version 0.4.0 import these names from the current version."""
 
 from __future__ import annotations
 

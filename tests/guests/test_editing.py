@@ -111,7 +111,8 @@ def test_retention_keeps_the_newest_backup_of_each_period(utc: None, keep: str, 
 def test_a_restriction_follows_the_name_of_a_node_and_not_its_id() -> None:
     """The hosts of a restored cluster get their ids in the order in which they join."""
     rule = parse_rule("nodes: hp2\n")
-    assert rule.allows({"id": 3, "name": "hp2"}) and not rule.allows({"id": 2, "name": "hp3"})
+    assert rule.allows({"id": 3, "name": "hp2", "site": None})
+    assert not rule.allows({"id": 2, "name": "hp3", "site": None})
 
 
 def test_the_report_of_hundreds_of_guests_fits_into_a_status_value() -> None:

@@ -37,7 +37,7 @@ def set_up_arbiter(
     client.connect().check_change({})
     steps, status = Recorder(report), client.status()
     config = load_active_config(client, status["node"]["id"])
-    result = ArbiterSetup(dry_run=dry_run, changed=[], warnings=steps.warnings, qdevice=status.get("qdevice"))
+    result = ArbiterSetup(dry_run=dry_run, changed=[], warnings=steps.warnings, qdevice=status["qdevice"])
     if not setup_steps.is_set_up(status, config, arbiter):
         setup_steps.check_nodes(client, status)
         setup_steps.check_options(client, status, arbiter)
@@ -61,7 +61,7 @@ def set_up_arbiter(
         return Outcome(result, f"{arbiter.host} would be set up")
     change()
     status = client.status()
-    device = status.get("qdevice")
+    device = status["qdevice"]
     idle = "The arbiter stands by: it gets a vote when the nodes have an even number of votes."
     verdict = status["verdict"] if device and device["votes"] else idle
     return Outcome(result | {"qdevice": device, "changed": steps.steps}, f"Done. {verdict}")

@@ -84,7 +84,7 @@ def check_nodes(client: Client, status: Status) -> None:
 
     Raises NoQuorum if this node is not quorate. Raises Conflict if the check fails, or if this host is standalone.
     """
-    if status["cluster"].get("standalone"):
+    if status["cluster"]["standalone"]:
         raise Conflict("this host is not in a cluster", "run clusterctl create NAME first")
     if not status["quorum"]["quorate"]:
         raise NoQuorum(f"the cluster cannot be changed from here: {status['quorum']['reason']}")
@@ -291,12 +291,12 @@ def _has_keys(draft: ConfigDraft, arbiter: Arbiter) -> bool:
 
 def _without_vote(status: Status) -> list[str]:
     """Return the names of the nodes for which the arbiter does not vote."""
-    return [node["name"] for node in status["nodes"] if "V" not in (node.get("qdevice") or "").split(",")]
+    return [node["name"] for node in status["nodes"] if "V" not in (node["qdevice"] or "").split(",")]
 
 
 def _wait_for_votes(client: Client) -> None:
     """Wait until the arbiter votes for all nodes, and `status` shows the resulting fault tolerance. Raises Failed."""
-    timeout = max(VOTE_TIMEOUT, VOTE_TOKENS * client.status()["ring"].get("token_s", 0.0))
+    timeout = max(VOTE_TIMEOUT, VOTE_TOKENS * client.status()["ring"]["token_s"])
     deadline, settling = Deadline(timeout), None
     while True:
         status = client.status()
@@ -306,7 +306,7 @@ def _wait_for_votes(client: Client) -> None:
             if status["tolerance"]["obstacle"] == "votes" or not settling.sleep(0.1):
                 return
         elif not deadline.sleep(0.1):
-            device = status.get("qdevice")
+            device = status["qdevice"]
             reason = f": {device['reason']}" if device and device["reason"] else ""
             text = f"after {timeout:.0f} s, the arbiter still does not vote for {join_names(missing)}{reason}"
             if status["store"]["kind"] == "narrow" and all(node["online"] for node in status["nodes"]):

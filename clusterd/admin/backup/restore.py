@@ -83,7 +83,7 @@ def restore_backup(
     has_cluster = bool(options.paths)
     try:
         with client:
-            if has_cluster := has_cluster or not client.status()["cluster"].get("standalone"):
+            if has_cluster := has_cluster or not client.status()["cluster"]["standalone"]:
                 return _restore_files(client, backup, options, operator, dry_run)
     except NoDaemon as error:
         if has_cluster or error.reason == "silent" or options.in_lab:

@@ -40,8 +40,8 @@ def explain_failover(client: Client) -> FailoverReport:
     if "Forced" in status["quorum"]["flags"]:
         raise Failed("this node is in local mode: no other node can take over")
     config = load_active_config(client, status["node"]["id"])
-    config = with_chosen_token(config, status["ring"].get("token_s", 0.0))
-    return FailoverReport(config, client.links()["links"], status["ring"].get("token_reason", ""))
+    config = with_chosen_token(config, status["ring"]["token_s"])
+    return FailoverReport(config, client.links()["links"], status["ring"]["token_reason"])
 
 
 class FailoverReport:

@@ -70,8 +70,8 @@ class QuorumReport:
         if self.obstacle:
             self.may_fail = self.in_turn = min(self.may_fail, status["tolerance"]["count"])
         self.offline = [node["id"] for node in status["nodes"] if is_missing(node)]
-        self.removed = status["cluster"].get("removed")
-        anywhere = [node["id"] for node in status["nodes"] if node["online"] and not node.get("site")]
+        self.removed = status["cluster"]["removed"]
+        anywhere = [node["id"] for node in status["nodes"] if node["online"] and not node["site"]]
         sites = online_sites(status) if describe_sites(status) else {}
         self.sites = {name: sorted(nodes + anywhere) for name, nodes in sites.items()}
         """The members that may be lost with each site; empty if there is no prediction for sites."""
@@ -118,7 +118,7 @@ class QuorumReport:
     @property
     def _needs_only_arbiter(self) -> bool:
         """True if the arbiter is unreachable, and its vote would make the current members quorate."""
-        device = self.status.get("qdevice")
+        device = self.status["qdevice"]
         if device is None or device["state"] == "connected" or not self.options.device_address:
             return False
         return self.outlook.after_membership(self.outlook.members, device=True).quorate
@@ -126,7 +126,7 @@ class QuorumReport:
     def survives(self, lost: Sequence[int]) -> bool:
         """Return True if the cluster keeps working after losing these nodes. `lost` may include ARBITER."""
         if site := next((name for name, nodes in self.sites.items() if nodes == sorted(lost)), None):
-            return site in self.status["may_fail"].get("sites", ())
+            return site in self.status["may_fail"]["sites"]
         if not set(self.outlook.members) - set(lost) or not self.after_loss(lost).quorate:
             return False
         if not self.obstacle:
@@ -326,7 +326,7 @@ class QuorumReport:
             even = f"{number_word(listed)} nodes tolerate no more failures than {number_word(listed - 1)}"
             notes.append(f"{even}; with another node or an arbiter, one more could fail")
         if options.votes_of_device and not self.outlook.standing.device:
-            reason = missing_vote(self.status, device) if (device := self.status.get("qdevice")) else ""
+            reason = missing_vote(self.status, device) if (device := self.status["qdevice"]) else ""
             notes.append(f"{self._device} does not vote for these nodes{': ' if reason else ''}{reason}")
         if self.outlook.standing.cut_off:
             names = self._names(sorted(self.outlook.standing.cut_off))

@@ -194,7 +194,7 @@ def _check_may_leave(paths: NodePaths, config: ClusterConfig, force: bool, alone
     try:
         with Client(paths.socket, name="clusterctl") as client:
             status = client.status()
-            if not status["cluster"].get("removed"):  # a removed node may always leave
+            if not status["cluster"]["removed"]:  # a removed node may always leave
                 if not status["quorum"]["quorate"] and not alone:
                     raise NoQuorum(
                         f"the cluster cannot be changed from here: {status['quorum']['reason']}", _ALONE_HINT
@@ -310,7 +310,7 @@ def _removed(client: Client, timeout: float) -> bool:
     deadline = Deadline(timeout)
     while True:
         status = client.status()
-        if status["cluster"].get("removed"):
+        if status["cluster"]["removed"]:
             return True
         if status["quorum"]["quorate"] or not deadline.sleep(0.05):
             return False
@@ -332,7 +332,7 @@ def _wait_until_removed(client: Client) -> None:
     deadline = Deadline(_REMOVAL_TIMEOUT)
     while deadline.left:
         try:
-            if client.status()["cluster"].get("removed"):
+            if client.status()["cluster"]["removed"]:
                 return
         except ClientError:
             return

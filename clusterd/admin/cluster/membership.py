@@ -50,7 +50,7 @@ class Membership(Changes):
 
 def check_not_removed(client: Client, config: ClusterConfig) -> None:
     """Raise Conflict if the other nodes have removed this host from its cluster."""
-    if client.status()["cluster"].get("removed"):
+    if client.status()["cluster"]["removed"]:
         text = f"this host was removed from cluster {config.cluster_name}"
         raise Conflict(text, "run `clusterctl leave`, then add this host again")
 

@@ -84,7 +84,7 @@ def _recover_cluster(client: Client, operator: Operator, dry_run: bool) -> Outco
     plan = client.recovery()
     missing = {one["id"] for one in plan["missing"]}
     running = [describe_running(client, node) for node in status["nodes"] if node["id"] in missing]
-    stopped = {path["peer"] for path in client.links()["links"] if path.get("reason_code") == PathCode.REFUSED}
+    stopped = {path["peer"] for path in client.links()["links"] if path["reason_code"] == PathCode.REFUSED}
     situation = "\n".join(describe_situation(plan, dry_run, status["nodes"], running, stopped))
     if dry_run or not plan["needed"]:
         return Outcome(plan, situation)

@@ -126,7 +126,7 @@ def _copy(copy: Copy, seen: Recovery) -> str:
     text = f"revision {copy['revision']}{wrote}{more}, epoch {copy['epoch'] or '-'}"
     if not copy["reliable"]:
         text = f"damaged, readable up to {text}" if copy["log_index"] else "no readable files"
-        text += ", but files are missing" * bool(copy["log_index"] and copy.get("partial"))
+        text += ", but files are missing" * bool(copy["log_index"] and copy["partial"])
     elif copy["id"] != seen["node_id"]:
         text += ", identical files" if copy["same"] else ", different files"
     return f"{printable(copy['name'])}{' (this node)' * (copy['id'] == seen['node_id'])}: {text}"
@@ -136,7 +136,7 @@ def _damage(seen: Recovery) -> str:
     """Describe what this node's damaged store may lack, and which other damaged stores have later writes."""
     own = next((copy for copy in seen["copies"] if copy["id"] == seen["node_id"]), None)
     sentences = []
-    if loss := seen.get("loss"):
+    if loss := seen["loss"]:
         sentences.append(f"The store of {printable(seen['node_name'])} is damaged: {printable(loss)}.")
         if own is not None and own["last_write"]:
             sentences.append(f"Any write after {_time(own['last_write'])} may be missing.")
@@ -160,7 +160,7 @@ def _loss(seen: Recovery) -> str:
             "discarded). To keep the other one instead, run this command on one of those nodes."
         )
     known_as = {node["id"]: node["name"] for node in (*seen["missing"], *seen["copies"])}
-    if (seen.get("loss") or _damaged_and_later(seen)) and not seen["missing"] and not seen["removed"]:
+    if (seen["loss"] or _damaged_and_later(seen)) and not seen["missing"] and not seen["removed"]:
         return "Damaged stores are quarantined on their nodes: clusterctl fs discarded."
     names = _joined([known_as.get(node, f"node {node}") for node in seen["gone"]])
     if seen["may_be_lost"]:
@@ -183,7 +183,7 @@ def _loss(seen: Recovery) -> str:
 
 def _revival(seen: Recovery) -> str:
     """Return a warning that revoked credentials may be valid again if writes are lost, or "" if none can be lost."""
-    if not (seen["alarm"] or seen["may_be_lost"] or seen.get("loss") or _damaged_and_later(seen)):
+    if not (seen["alarm"] or seen["may_be_lost"] or seen["loss"] or _damaged_and_later(seen)):
         return ""
     return (
         "If a lost write revoked a user or an API token, or changed a password, the old secret is valid again. "
@@ -193,18 +193,18 @@ def _revival(seen: Recovery) -> str:
 
 def _plan(seen: Recovery) -> Iterator[str]:
     """Yield the steps of the recovery."""
-    arbiter = seen.get("arbiter")
+    arbiter = seen["arbiter"]
     if arbiter == "connected":
         yield "have the arbiter record that this node's files are authoritative, so that it votes for this node"
     elif not seen["quorate"]:
         yield "lower the expected votes to those of the online nodes, so that these nodes become quorate"
-    yield f"make the {'readable ' * bool(seen.get('loss'))}files of {printable(seen['node_name'])} authoritative"
+    yield f"make the {'readable ' * bool(seen['loss'])}files of {printable(seen['node_name'])} authoritative"
     if seen["missing"]:
         keys = "its" if len(seen["missing"]) == 1 else "their"
         yield f"remove {_names(seen['missing'])} from the configuration and invalidate {keys} keys"
     if arbiter == "lost":
         yield "remove the arbiter, because it cannot record the recovery"
-    elif seen.get("removes_arbiter"):
+    elif seen["removes_arbiter"]:
         yield (
             "remove the arbiter, whose votes would prevent the recovery. "
             "Afterwards, run `clusterctl arbiter setup` again"
@@ -217,7 +217,7 @@ def describe_result(answer: Recovered) -> Iterator[str]:
         yield f"done     {printable(step['text'])}"
     for step in answer["remaining"]:
         yield from _wrapped(f"pending  {printable(step['text'])}", "", "         ")
-    if loss := answer.get("loss"):
+    if loss := answer["loss"]:
         yield from _wrapped(f"Check the files, because the store was damaged: {printable(loss)}.")
     if answer["remaining"]:
         yield "To complete the recovery, remove each of these nodes: clusterctl node remove NAME"

@@ -19,4 +19,4 @@ def rename_cluster(client: Client, new: str, *, dry_run: bool, report: ChangeRep
     report.warn(same)
     edit = partial(amend.set_totem, key="cluster_name", text=new)
     result = apply_change(client, edit, dry_run, report, f"the cluster was renamed to {new}")
-    return {**result, "warnings": [*filter(None, [same]), *result.get("warnings", ())]}
+    return {**result, "warnings": [*filter(None, [same]), *result["warnings"]]}

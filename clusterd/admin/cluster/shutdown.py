@@ -48,10 +48,10 @@ def shut_down(
     """
     status, steps = client.status(), Recorder(report)
     able = {value["node"] for value in client.values(power.KEY)["values"]}
-    if programs := status["cluster"].get("fencing"):
+    if programs := status["cluster"]["fencing"]:
         steps.warn(f"{join_names(programs)} will lose quorum when the hosts power off, and may fence them")
     if dry_run:
-        stopped = {node["id"] for node in status["nodes"] if node["online"] or node.get("gives_way")}
+        stopped = {node["id"] for node in status["nodes"] if node["online"] or node["gives_way"]}
     else:
         confirm(f"Stop all guests, and power off all hosts of {status['cluster']['name']}?")
         stopped = _follow(client, seconds, steps)

@@ -145,7 +145,7 @@ class UpdateReport:
             "version": running.version if running else None,
             "build": running.build if running else None,
             "since": running.since if running else None,
-            "level": node.get("level") or (running.level if running else None),
+            "level": node["level"] or (running.level if running else None),
             "quorate_without": self._quorate_without(node["id"]) if node["online"] else None,
         }
 
@@ -164,7 +164,7 @@ class UpdateReport:
 
     def _level(self, nodes: list[NodeVersion]) -> StoreLevel:
         """Return the store's active feature level, the highest supported level, and the nodes blocking an upgrade."""
-        active = self._status["store"].get("level")
+        active = self._status["store"]["level"]
         newest = max((node["level"] for node in nodes if node["level"]), default=active)
         blocked = [node["id"] for node in nodes if not node["online"] or (node["level"] or 0) < (newest or 0)]
         return {"active": active, "newest": newest, "blocked_by": blocked if active != newest else []}

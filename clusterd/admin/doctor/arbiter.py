@@ -28,12 +28,12 @@ def arbiter(facts: NodeFacts) -> Result:
 
     if facts.status is None:
         return skipped("no daemon")
-    device = facts.status.get("qdevice")
+    device = facts.status["qdevice"]
     if device is None:
         return _without_arbiter(facts.status, facts.lab)
     if gives_way(facts.status):
         return skipped("this node has stepped down, so it does not connect to the arbiter")
-    if facts.status["cluster"].get("removed"):
+    if facts.status["cluster"]["removed"]:
         return skipped("this node was removed from the cluster")
     if device["state"] == "off" and device["casting"]:
         return skipped("corosync-qdevice casts its votes")
@@ -127,7 +127,7 @@ def _check_connection(facts: NodeFacts, device: QuorumDevice) -> tuple[float, fl
     if credentials is None:
         return math.inf, 0.0
     days = certificates.days_left(credentials.certificate, dt.datetime.now(dt.UTC))
-    where = device.get("address") or device["host"], device["port"], facts.status["cluster"]["name"], credentials
+    where = device["address"] or device["host"], device["port"], facts.status["cluster"]["name"], credentials
     if device["arbiter"] == "clusterd":
         return days, arbiter_enrollment.measure_clock(*where)
     with arbiter_enrollment.connect(*where):

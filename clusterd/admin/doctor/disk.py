@@ -30,7 +30,7 @@ def store(facts: NodeFacts) -> Result:
         return problem(f"damaged{loss}", "See the quorum check; then check the disk and the memory of this host")
     if facts.verify_error:
         return problem(facts.verify_error, "")
-    if (last := found.get("verified")) is None:
+    if (last := found["verified"]) is None:
         return skipped("not read back from disk yet", _DEEP)
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(last["time"]))
     if last["damage"] is not None:
@@ -43,8 +43,9 @@ def store(facts: NodeFacts) -> Result:
 
 def capacity(facts: NodeFacts) -> Result | None:
     """Report how full the tree is. The daemon reports a shortage as a problem."""
-    if facts.status is None or "max_bytes" not in (found := facts.status["store"]):
+    if facts.status is None:
         return None
+    found = facts.status["store"]
     size = f"{format_size(found['bytes'])} of {format_size(found['max_bytes'])}"
     return ok(f"the files use {size}, and {found['entries']:,} of {found['max_entries']:,} entries")
 
@@ -94,7 +95,7 @@ def quarantine(facts: NodeFacts) -> Result:
     if (found := facts.query("discarded")) is None:
         return skipped(facts.query_error)
     since = time.time() - _RECENT
-    lost = [one for one in found["discarded"] if one["time"] > since and not one.get("planned")]
+    lost = [one for one in found["discarded"] if one["time"] > since and not one["planned"]]
     if not lost:
         return ok("no writes were quarantined in the last 7 days")
     when = time.strftime("%Y-%m-%d %H:%M", time.localtime(lost[-1]["time"]))

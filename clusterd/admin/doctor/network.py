@@ -72,7 +72,7 @@ def firewall(facts: NodeFacts) -> Result:
     """Check that nftables accepts the cluster traffic between this node and the other nodes."""
     if facts.config is None:
         return skipped("no valid configuration")
-    if facts.links and all(path["state"] == "up" or path.get("reason_code") == "lossy" for path in facts.links):
+    if facts.links and all(path["state"] == "up" or path["reason_code"] == "lossy" for path in facts.links):
         return ok("does not block the links: packets arrive on all of them")
     packets = _packets(facts)
     if not packets:

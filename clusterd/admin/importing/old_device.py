@@ -115,7 +115,7 @@ def carry_over(client: Client, config: ClusterConfig, report: Callable[[str], No
 
     def has_vote() -> bool:
         (own,) = (node for node in client.status()["nodes"] if node["id"] == config.me)
-        return "V" in (own.get("qdevice") or "").split(",")
+        return "V" in (own["qdevice"] or "").split(",")
 
     if not _wait_for_vote(has_vote):
         return f"{warning} (run clusterctl arbiter status)"

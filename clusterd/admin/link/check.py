@@ -70,7 +70,7 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
     """
     try:
         status = client.status()
-        if removed := status["cluster"].get("removed"):
+        if removed := status["cluster"]["removed"]:
             text = f"{removed['by']} removed this node from the cluster, so the other nodes do not respond"
             raise Failed(text, "run `clusterctl leave`, then `clusterctl join`")
         rows = client.probe_members(_check_duration(seconds))["probes"]
@@ -85,7 +85,7 @@ def measure_members(client: Client, seconds: float) -> NetworkVerdict:
     asleep = {node["name"] for node in nodes if is_asleep(node)}
     if not (rows := [row for row in rows if row["name"] not in asleep]):
         raise Failed("all other nodes are asleep", suggest_waking(nodes))
-    return _judge(rows, len(nodes), own, status["ring"].get("token_s"))
+    return _judge(rows, len(nodes), own, status["ring"]["token_s"])
 
 
 def measure_host(client: Client | None, addresses: Sequence[str], code: str, seconds: float) -> NetworkVerdict:

@@ -117,7 +117,7 @@ def remove_password(client: Client, *, dry_run: bool) -> PasswordChange:
 
 def _check_may_invite(client: Client) -> None:
     client.connect().check_change({})
-    if client.status()["cluster"].get("standalone"):
+    if client.status()["cluster"]["standalone"]:
         raise Conflict("this host is not in a cluster", "run `clusterctl create NAME`; this host's files are kept")
 
 

@@ -143,7 +143,7 @@ def _describe_unknown(client: Client, wanted: str, dry_run: bool) -> dict[str, A
     Raises Conflict if this host is not in a cluster. Raises NoQuorum without quorum, because the nodelist may be stale.
     """
     status = client.status()
-    if status["cluster"].get("standalone"):
+    if status["cluster"]["standalone"]:
         raise Conflict("this host is not in a cluster", "run this command on a member of the cluster")
     if not status["quorum"]["quorate"]:
         raise NoQuorum(f"this node may not know all nodes: {status['quorum']['reason']}")

@@ -120,7 +120,7 @@ def _find_settings(client: Client, node: str) -> Iterator[Exposure]:
         Exposure("storages", "storages", storages, f"clusterctl fs cat {STORAGES}"),
         Exposure("guests", "guests", guests, "clusterctl guest list"),
     )
-    if status["cluster"].get("terminal"):
+    if status["cluster"]["terminal"]:
         yield Exposure("terminal", "terminals in the web interface", (), "clusterctl config set web.terminal off")
 
 

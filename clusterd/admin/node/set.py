@@ -46,7 +46,7 @@ def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: C
     Return the result of the last step. A dry run returns the result of the first step.
     """
     found = find_node(client, node)
-    if found.get("mode") == "sleeping":  # a vote for a node that is off could cost the quorum
+    if found["mode"] == "sleeping":  # a vote for a node that is off could cost the quorum
         raise Conflict(f"{found['name']} is asleep", f"run `clusterctl node wake {found['name']}` first")
     present, results = config_edit.configured_votes(client, found["id"]), list[Reconfigured]()
 

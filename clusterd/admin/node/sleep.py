@@ -219,7 +219,7 @@ def _wait_until_off(client: Client, node: Node) -> None:
 def _wait_for_trial(client: Client) -> None:
     """Wait for the outcome of an unconfirmed change, such as that of an interrupted command."""
     status = client.status()
-    if status["cluster"].get("trial") and status["quorum"]["quorate"]:
+    if status["cluster"]["trial"] and status["quorum"]["quorate"]:
         client.config_confirmed()
 
 

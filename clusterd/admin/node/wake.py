@@ -55,7 +55,7 @@ def wake_node(
     """
     client.connect().check_change({})
     node, recorder, deadline = find_node(client, wanted), Recorder(report), Deadline(timeout)
-    name, was_awake = node["name"], node["online"] and node.get("mode") != "sleeping"
+    name, was_awake = node["name"], node["online"] and node["mode"] != "sleeping"
     while True:
         _wait_for_vote(client, node, deadline, timeout, switch_on, recorder)
         if not others_under_way(client, node):
@@ -105,7 +105,7 @@ def _bring_back(client: Client, name: str, recorder: Recorder) -> list[node_gues
     """Let a node that is awake run guests again, and return its own to it unless it is in maintenance."""
     with suppress(NotFound):
         client.remove(sleep_path(name))
-    if find_node(client, name).get("mode") == "maintenance":
+    if find_node(client, name)["mode"] == "maintenance":
         recorder.warn(f"{name} is in maintenance: its guests return with `clusterctl node maintenance {name} off`")
         return []
     return node_guests.bring_back(client, name, recorder, dry_run=False)

@@ -37,11 +37,11 @@ def find_problems(answer: Programs, own_host: bool) -> Iterator[Problem]:
     latest = {(one["service"], one["name"], one["uid"]): one for one in answer["refused"]}
     known: set[str] = set()  # one command admits all programs of a user
     for key, one in latest.items():
-        fix = one.get("fix")
+        fix = one["fix"]
         if key not in connected and time.time() - one["time"] < _RECENT and fix not in known:
             known.update(filter(None, [fix]))
             who = f"{one['name']} (pid {one['pid']}, uid {one['uid']})"
-            verb, cause = one.get("outcome", "turned away"), one.get("cause", one["reason"])
+            verb, cause = one["outcome"], one["cause"]
             yield _warning(
                 f"{one['service']} {verb} {who}: {cause}",
                 fix,

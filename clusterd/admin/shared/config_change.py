@@ -80,7 +80,7 @@ def review_and_run(
         if steps := _describe_manual_move(client, change):
             error.add_note(steps)
         raise
-    for warning in preview.get("warnings", ()):
+    for warning in preview["warnings"]:
         report.warn(warning)
     _check_offline_nodes(client, change)
     report.show_effect(preview)
@@ -110,7 +110,7 @@ def _waiting(report: ChangeReport) -> Iterator[None]:
 
 
 def _report_done(result: Reconfigured, report: Report, done: str) -> Reconfigured:
-    reason = result.get("confirm_why")
+    reason = result["confirm_why"]
     report(done + (f" (without automatic rollback: {reason})" if reason else ", confirmed by all nodes"))
     return result
 
@@ -130,7 +130,7 @@ def report_unchanged(client: Client, dry_run: bool, report: ChangeReport, done: 
 def describe_unchanged(client: Client, dry_run: bool) -> Reconfigured:
     """Return the result of a change that leaves the active configuration as it is."""
     cluster = client.status()["cluster"]
-    trial = cluster.get("trial")
+    trial = cluster["trial"]
     return {
         "config_version": cluster["config_version"],
         "changed": [],

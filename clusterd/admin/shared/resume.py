@@ -36,7 +36,7 @@ def _resolve(paths: NodePaths, swap: FileSwap) -> None:
     if swap.vote_requested and service.running_pid(paths) is not None:
         with Client(paths.socket, name="clusterctl") as client:
             status = client.status()
-        if not status["quorum"]["quorate"] and not status["cluster"].get("removed"):
+        if not status["quorum"]["quorate"] and not status["cluster"]["removed"]:
             text = "an earlier join was interrupted at the last step, and the other nodes cannot be reached yet"
             raise Failed(text, "clusterd will complete the join once it reaches the other nodes; run clusterctl status")
     service.stop(paths)

@@ -27,10 +27,10 @@ def describe_reload(result: Reloaded, dry_run: bool) -> str:
     lines = [f"configuration version {result['config_version']} is active{would}"]
     lines += [f"  changed        {change}" for change in result["changed"]] or ["  nothing changed"]
     lines += [f"  needs restart  {change}" for change in result["needs_restart"]]
-    lines += [f"  warning        {warning}" for warning in result.get("warnings", ())]
-    if seconds := result.get("confirm_s"):
+    lines += [f"  warning        {warning}" for warning in result["warnings"]]
+    if seconds := result["confirm_s"]:
         lines.append(f"  unconfirmed    rolled back after {seconds:.0f} s unless all nodes confirm it")
-    elif result["changed"] and (reason := result.get("confirm_why")):
+    elif result["changed"] and (reason := result["confirm_why"]):
         lines.append(f"  no rollback    {reason}")
     return "\n".join(lines)
 

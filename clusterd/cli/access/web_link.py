@@ -101,6 +101,6 @@ def _needs_setup(ui: Terminal) -> bool:
         return False
     try:
         with ui.client() as client:
-            return os.geteuid() == 0 and bool(client.status()["cluster"].get("standalone"))
+            return os.geteuid() == 0 and bool(client.status()["cluster"]["standalone"])
     except NoDaemon:
         return is_missing(CONFIG_FILE)

@@ -16,7 +16,7 @@ def status(ui: Terminal) -> None:
     """Show the arbiter and its vote."""
     with ui.client() as client:
         answer = client.status()
-    device = answer.get("qdevice")
+    device = answer["qdevice"]
 
     def human() -> RenderableType | str:
         if device is None:

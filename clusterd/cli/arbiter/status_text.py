@@ -74,7 +74,7 @@ def _vote(answer: Status, device: QuorumDevice) -> Text:
 def _node_table(answer: Status) -> Table:
     table = new_table(("Nodeid", "right"), ("Name", "left"), ("Arbiter", "left"))
     for node in answer["nodes"]:
-        flags = (node.get("qdevice") or "").split(",")
+        flags = (node["qdevice"] or "").split(",")
         text = Text("votes for it", GOOD) if "V" in flags else Text("does not vote for it" if node["online"] else "-")
         table.add_row(str(node["id"]), node["name"], text)
     return table

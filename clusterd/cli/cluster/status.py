@@ -42,11 +42,10 @@ def status(ui: Terminal, verbose: bool) -> int:
         from clusterd.cli import render
         from clusterd.cli.hints import adapt_commands
 
-        for one in answer.get("problems", ()):
+        for one in answer["problems"]:
             one["fix"] = one["fix"] and adapt_commands(ui, one["fix"])
-        if "verdict" in answer:
-            answer["verdict"] = adapt_commands(ui, answer["verdict"])
-        return render.status(answer) if verbose or "verdict" not in answer else render.brief_status(answer)
+        answer["verdict"] = adapt_commands(ui, answer["verdict"])
+        return render.status(answer) if verbose else render.brief_status(answer)
 
     ui.print_answer(answer, human)
     return 0

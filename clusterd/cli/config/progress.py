@@ -94,7 +94,7 @@ def _describe_trial(status: Status) -> str:
 
     Return "" if no change is waiting for confirmation.
     """
-    if not (trial := status["cluster"].get("trial")):
+    if not (trial := status["cluster"]["trial"]):
         return ""
     left = max(0, round(trial["until"] - time.time()))
     return printable(f"{left} s left: {'; '.join(trial['missing']) or 'waiting for the last confirmations'}")[:79]

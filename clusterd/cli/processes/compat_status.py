@@ -28,9 +28,7 @@ def status(ui: Terminal) -> None:
         answer, node = client.programs(), client.status()
     problems = list(find_problems(answer, ui.socket() == DEFAULT_SOCKET))
     # The cluster's own problems are in `clusterctl status`, except for those that these programs cause.
-    problems += [
-        one for one in node.get("problems", []) if one["check"] == "programs" or one.get("code") == "token_too_short"
-    ]
+    problems += [one for one in node["problems"] if one["check"] == "programs" or one["code"] == "token_too_short"]
 
     def human() -> RenderableType:
         return _render(answer, problems)

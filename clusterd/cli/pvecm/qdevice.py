@@ -25,7 +25,7 @@ def setup(address: str, force: bool | None = None, network: str | None = None) -
     from quorum.device.types import DEFAULT_PORT
 
     status = _checked_status()
-    if status.get("qdevice") is not None and not force:
+    if status["qdevice"] is not None and not force:
         raise Failure("QDevice already configured!")
     odd = len(status["nodes"]) % 2 == 1
     if odd and not force:
@@ -47,7 +47,7 @@ def remove() -> int:
             remove_arbiter(client, confirm=lambda question: None, dry_run=False, report=Recorder())
         write("\nRemoved Qdevice.\n")
 
-    if _checked_status().get("qdevice") is None:
+    if _checked_status()["qdevice"] is None:
         raise Failure("No QDevice configured!")
     return run_like_clusterctl(remove_silently)
 

@@ -42,12 +42,12 @@ def status() -> int:
         write(_read_file() + "\n")
         raise Failure(NO_DAEMON, 1) from None
     about, verdict = now["cluster"], now["quorum"]
-    if about.get("standalone"):
+    if about["standalone"]:
         raise Failure(NO_CLUSTER)
     head = render.cluster(about["name"], about["config_version"], about["transport"], about["secure_auth"])
-    table = render.members(_members(now, links), True, now.get("qdevice"))
+    table = render.members(_members(now, links), True, now["qdevice"])
     write("\n".join([head, render.quorum(verdict), table]))
-    if removed := about.get("removed"):
+    if removed := about["removed"]:
         when = time.strftime("%Y-%m-%d %H:%M", time.localtime(removed["time"]))
         write_stderr(f"This node was removed from the cluster on {when} by {removed['by']}.")
         write_stderr("To use this host again, run: clusterctl leave")
@@ -62,7 +62,7 @@ def cluster_status() -> Status:
     except NoDaemon:
         _read_file()  # raises Failure if this host is not in a cluster
         raise Failure(NO_DAEMON, 1) from None
-    if now["cluster"].get("standalone"):
+    if now["cluster"]["standalone"]:
         raise Failure(NO_CLUSTER)
     return now
 
@@ -70,7 +70,7 @@ def cluster_status() -> Status:
 def nodes() -> int:
     """Print the members with their names."""
     now = cluster_status()
-    write("\n" + render.members(_members(now, None), False, now.get("qdevice")))
+    write("\n" + render.members(_members(now, None), False, now["qdevice"]))
     return 0
 
 
@@ -97,7 +97,7 @@ def _members(now: Status, links: Links | None) -> list[render.Member]:
         if node is None:
             rows.append(render.Member(ident, 0, name, local))
         else:
-            rows.append(render.Member(ident, node["votes"], name, local, node.get("qdevice") or "NR"))
+            rows.append(render.Member(ident, node["votes"], name, local, node["qdevice"] or "NR"))
     return rows
 
 

@@ -79,8 +79,7 @@ class JoiningHost:
     nodeid:   None if the cluster should choose it.
     skew:     seconds by which the host's clock is ahead of this node's.
     guests:   ids of virtual machines and containers configured on the host.
-    level:    the highest store level that the host supports (cfs/limits.py); 0 if it does not report it.
-    belongings: None if the host runs a version that cannot bring its guests and storages along.
+    belongings: the guests and storages that the host brings along; None if it has not described them.
     """
 
     name: str
@@ -90,7 +89,6 @@ class JoiningHost:
     version: str = ""
     skew: float = 0.0
     guests: tuple[int, ...] = ()
-    level: int = 0
     belongings: HostBelongings | None = None
     site: str = ""
 
@@ -104,6 +102,7 @@ class JoinCheck(Request):
     code:    the second-factor code of the user `admin`. It applies only if `secret` is the password.
     links:   link -> IP address. The addresses are written to corosync.conf and used without a name lookup.
     skew:    seconds by which the host's clock is ahead of this node's.
+    level:   the highest store level that the host supports (cfs/limits.py); ignored.
     """
 
     timeout: Seconds = 10.0
@@ -140,7 +139,6 @@ class JoinCheck(Request):
             self.version,
             self.skew,
             guests,
-            self.level,
             belongings=self.belongings,
             site=self.site,
         )

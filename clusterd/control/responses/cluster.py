@@ -26,7 +26,7 @@ class Rewritten(TypedDict):
 
 
 class Reloaded(TypedDict):
-    """The result of a configuration change. Older daemons omit the optional fields.
+    """The result of a configuration change.
 
     confirm_s:   seconds after which the change is rolled back unless all nodes have confirmed it; None if no
                  confirmation is needed.
@@ -38,9 +38,9 @@ class Reloaded(TypedDict):
     config_version: int
     changed: list[str]
     needs_restart: list[str]
-    confirm_s: NotRequired[float | None]
-    confirm_why: NotRequired[str | None]
-    warnings: NotRequired[list[str]]
+    confirm_s: float | None
+    confirm_why: str | None
+    warnings: list[str]
 
 
 class Confirmed(TypedDict):

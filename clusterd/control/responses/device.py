@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, NotRequired
+from typing import Literal
 
 from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
@@ -32,22 +32,22 @@ class WitnessInfo(TypedDict):
                 half of the nodes.
     record:     identifies that record; None if there is no record.
 
-    The last three fields are None if unknown, for example with arbiters of version 0.3.0. Older daemons omit them.
+    The last three fields are None if unknown.
     """
 
     holders: list[int]
     reason: str | None
     wait_s: float
-    can_write: NotRequired[bool | None]
-    has_record: NotRequired[bool | None]
-    record: NotRequired[ArbiterRecord | None]
+    can_write: bool | None
+    has_record: bool | None
+    record: ArbiterRecord | None
 
 
 class QuorumDevice(TypedDict):
     """The state of the quorum device on this node.
 
     host:         the arbiter's address; "" if no arbiter is configured to cast the device's votes.
-    address:      the arbiter's IP address in the current connection, or None. Older daemons omit this field.
+    address:      the arbiter's IP address in the current connection, or None.
     tie_breaker:  `lowest`, `highest` or a node id.
     state:        the connection state. `off` means that no arbiter is configured. `refused` means that the arbiter is
                   reachable but does not accept this node.
@@ -62,7 +62,7 @@ class QuorumDevice(TypedDict):
     """
 
     host: str
-    address: NotRequired[str | None]
+    address: str | None
     port: int
     algorithm: str
     tie_breaker: str

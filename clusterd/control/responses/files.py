@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal, NotRequired
+from typing import Any, Literal
 
 from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
@@ -186,7 +186,7 @@ class SetAside(TypedDict):
     entries:   the number of entries in a store, or the number of writes in a log tail.
     kind:      `tail` (the last writes of a log), `store` (a whole copy of /etc/pve) or `damaged`.
     reason:    why the data was quarantined, in one sentence.
-    planned:   True if an operator chose to discard the data, for example by joining a cluster. Older daemons omit it.
+    planned:   True if an operator chose to discard the data, for example by joining a cluster.
     """
 
     time: float
@@ -196,7 +196,7 @@ class SetAside(TypedDict):
     file: str
     kind: str
     reason: str
-    planned: NotRequired[bool]
+    planned: bool
 
 
 class Discarded(TypedDict):

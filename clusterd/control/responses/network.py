@@ -35,10 +35,10 @@ class ProbeRow(TypedDict):
     mtu_back:       the size of the largest IP packet that arrived from the peer.
     mtu_wanted:     the largest size tried: the local interface's MTU, or the configured limit if that is lower.
     trains_there:   whether a batch of datagrams sent in one system call reached the peer. Cluster data is sent this
-                    way, and packet filters see such a batch as one long packet. None if unknown. Older versions omit
-                    this key.
-    trains_back:    the same for datagrams from the peer. Also None if the peer runs an older version.
-    too_old:        present and True if the path was not measured because the peer's version is too old.
+                    way, and packet filters see such a batch as one long packet. None if unknown.
+    trains_back:    the same for datagrams from the peer.
+    too_old:        present and True if the path was not measured because the peer, a reachable node,
+                    did not answer the request to measure it.
     """
 
     name: str
@@ -58,8 +58,8 @@ class ProbeRow(TypedDict):
     mtu_back: int | None
     mtu_wanted: int
     too_old: NotRequired[bool]
-    trains_there: NotRequired[bool | None]
-    trains_back: NotRequired[bool | None]
+    trains_there: bool | None
+    trains_back: bool | None
 
 
 class Probes(TypedDict):
@@ -76,7 +76,7 @@ class TooSlow(TypedDict):
 class JoinProbes(Probes):
     """The paths to a joining host. too_slow: None unless it needs longer timeouts than the cluster can choose.
 
-    token_s: the token timeout that will apply once it has joined. Older daemons omit it.
+    token_s: the token timeout that will apply once it has joined. Absent if no path could be measured.
     """
 
     too_slow: TooSlow | None

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NotRequired  # pydantic requires this TypedDict before Python 3.12
-
-from typing_extensions import TypedDict
+from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
 
 
 class ConnectedProgram(TypedDict):
@@ -28,7 +26,7 @@ class ConnectedProgram(TypedDict):
 class RefusedProgram(TypedDict):
     """A program that was refused or disconnected.
 
-    reason:  one sentence that combines `outcome`, `cause` and `fix`. Older daemons omit those three fields.
+    reason:  one sentence that combines `outcome`, `cause` and `fix`.
     outcome: `refused` or `disconnected`.
     cause:   why the program was refused or disconnected.
     fix:     the command that grants the program access; None if there is no such command.
@@ -41,9 +39,9 @@ class RefusedProgram(TypedDict):
     uid: int
     gid: int
     reason: str
-    outcome: NotRequired[str]
-    cause: NotRequired[str]
-    fix: NotRequired[str | None]
+    outcome: str
+    cause: str
+    fix: str | None
     time: float
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, NotRequired
+from typing import Literal
 
 from typing_extensions import TypedDict
 
@@ -28,7 +28,7 @@ class Copy(TypedDict):
     log_index: int
     epoch: str
     era: int
-    partial: NotRequired[bool]
+    partial: bool
 
 
 class Missing(TypedDict):
@@ -83,10 +83,10 @@ class Recovery(TypedDict):
     removed: list[int]
     gone: list[int]
     may_be_lost: bool
-    arbiter: NotRequired[Literal["connected", "lost"] | None]
-    removes_arbiter: NotRequired[bool]
+    arbiter: Literal["connected", "lost"] | None
+    removes_arbiter: bool
     refused: str | None
-    loss: NotRequired[str | None]
+    loss: str | None
 
 
 class Step(TypedDict):
@@ -107,4 +107,4 @@ class Recovered(TypedDict):
     era: int
     members: list[int]
     config_version: int
-    loss: NotRequired[str | None]
+    loss: str | None

@@ -56,8 +56,6 @@ class Node(TypedDict):
                 Otherwise `maintenance` or `active`.
     site:       the name of the node's site; None if it has none.
     too_slow:   True if the node answers, but is not a member because the network is too slow for the timeouts.
-
-    Older daemons omit the optional fields.
     """
 
     id: int
@@ -67,14 +65,14 @@ class Node(TypedDict):
     local: bool
     addresses: list[str]
     lag: int | None
-    site: NotRequired[str | None]
-    held_until: NotRequired[float | None]
-    reason: NotRequired[str | None]
-    level: NotRequired[int | None]
-    qdevice: NotRequired[str | None]
-    gives_way: NotRequired[Literal["disk_failed", "disk_recovering"] | None]
-    mode: NotRequired[Literal["active", "maintenance", "sleeping"]]
-    too_slow: NotRequired[bool]
+    site: str | None
+    held_until: float | None
+    reason: str | None
+    level: int | None
+    qdevice: str | None
+    gives_way: Literal["disk_failed", "disk_recovering"] | None
+    mode: Literal["active", "maintenance", "sleeping"]
+    too_slow: bool
 
 
 class Nodes(TypedDict):
@@ -104,13 +102,13 @@ class Trial(TypedDict):
 
     until:   Unix time by which all nodes must confirm the change. Otherwise, it is rolled back.
     missing: one sentence for each missing confirmation.
-    changed: the settings that the change affects; empty if this node has since restarted. Older daemons omit it.
+    changed: the settings that the change affects; empty if this node has since restarted.
     stays:   present if the change works on all nodes and only a disk write is pending. It will not be rolled back.
     """
 
     until: float
     missing: list[str]
-    changed: NotRequired[list[str]]
+    changed: list[str]
     stays: NotRequired[bool]
 
 
@@ -131,7 +129,7 @@ class LastTrial(TypedDict):
 
 
 class ClusterInfo(TypedDict):
-    """This node's cluster. Older daemons omit the optional fields.
+    """This node's cluster.
 
     standalone: True if this host is not in a cluster.
     joining:    True while this host's join can still be rolled back.
@@ -147,32 +145,32 @@ class ClusterInfo(TypedDict):
     config_version: int
     transport: str
     secure_auth: bool
-    standalone: NotRequired[bool]
-    joining: NotRequired[bool]
-    removed: NotRequired[RemovedInfo | None]
-    trial: NotRequired[Trial | None]
-    last_trial: NotRequired[LastTrial | None]
-    firewall: NotRequired[bool]
-    terminal: NotRequired[bool]
-    fencing: NotRequired[list[str]]
+    standalone: bool
+    joining: bool
+    removed: RemovedInfo | None
+    trial: Trial | None
+    last_trial: LastTrial | None
+    firewall: bool
+    terminal: bool
+    fencing: list[str]
 
 
 class RingInfo(TypedDict):
     """The Totem ring.
 
-    route:       the members in the order in which the token passes them. Older daemons omit it.
+    route:       the members in the order in which the token passes them.
     detection_s:  the maximum time from a node's failure to the new membership, given the active timeouts.
-    token_s:      the time for which a silent node stays a member. Older daemons omit it.
-    token_reason: why it has this value, as a phrase. Older daemons omit it.
+    token_s:      the time for which a silent node stays a member.
+    token_reason: why it has this value, as a phrase.
     """
 
     id: str | None
     phase: str
     members: list[int]
-    route: NotRequired[list[int]]
+    route: list[int]
     detection_s: float
-    token_s: NotRequired[float]
-    token_reason: NotRequired[str]
+    token_s: float
+    token_reason: str
 
 
 class Verification(TypedDict):
@@ -198,10 +196,10 @@ class StoreInfo(TypedDict):
     held_only_by: the nodes that have the writes made in a degraded or forced epoch.
     received:     bytes received so far in a state transfer; None if no transfer is running.
     alarm:        whether two histories conflict and an operator must choose one.
-    level:        the store level in use (cfs/limits.py). Older daemons omit it.
+    level:        the store level in use (cfs/limits.py).
     verified:     the result of the last check of the store's files on disk; None if they have not been checked yet.
-    copies:       the number of members that store each write; 0 while nothing can be written. Older daemons omit it.
-    max_entries, max_bytes: the limits of `entries` and `bytes`. Older daemons omit them.
+    copies:       the number of members that store each write; 0 while nothing can be written.
+    max_entries, max_bytes: the limits of `entries` and `bytes`.
     """
 
     state: str
@@ -218,11 +216,11 @@ class StoreInfo(TypedDict):
     held_only_by: list[int]
     received: int | None
     alarm: bool
-    level: NotRequired[int]
-    verified: NotRequired[Verification | None]
-    copies: NotRequired[int]
-    max_entries: NotRequired[int]
-    max_bytes: NotRequired[int]
+    level: int
+    verified: Verification | None
+    copies: int
+    max_entries: int
+    max_bytes: int
 
 
 class SocketCounts(TypedDict):
@@ -245,13 +243,13 @@ class LoopInfo(TypedDict):
     """The delays of the event loop since the daemon started.
 
     late:     how often the ring's timer fired more than `limit_s` late.
-    late_s:   the sum of these delays. Older daemons omit it.
+    late_s:   the sum of these delays.
     waited_s: time during which the process was ready to run but had to wait for a CPU.
     """
 
     limit_s: float
     late: int
-    late_s: NotRequired[float]
+    late_s: float
     late_longest_s: float
     waited_s: float
 
@@ -285,12 +283,12 @@ class MayFail(TypedDict):
 
     nodes:   the ids of the online nodes for which this is true.
     arbiter: whether this is true for the arbiter; None if there is no arbiter.
-    sites:   the sites for which this is true, with all their online nodes at once. Older daemons omit it.
+    sites:   the sites for which this is true, with all their online nodes at once.
     """
 
     nodes: list[int]
     arbiter: bool | None
-    sites: NotRequired[list[str]]
+    sites: list[str]
 
 
 class ToleranceInfo(TypedDict):
@@ -314,8 +312,6 @@ class Status(TypedDict):
     build:    whether the daemon's cores are compiled or interpreted.
     qdevice:  the quorum device; None if none is configured.
     socket:   added by the operation `status`; omitted by `NodeViews.status`.
-
-    Older daemons omit the optional fields.
     """
 
     contract: int
@@ -326,14 +322,14 @@ class Status(TypedDict):
     quorum: Quorum
     nodes: list[Node]
     store: StoreInfo
-    verdict: NotRequired[str]
-    may_fail: NotRequired[MayFail]
-    tolerance: NotRequired[ToleranceInfo]
-    problems: NotRequired[list[Problem]]
-    qdevice: NotRequired[QuorumDevice | None]
+    verdict: str
+    may_fail: MayFail
+    tolerance: ToleranceInfo
+    problems: list[Problem]
+    qdevice: QuorumDevice | None
     socket: NotRequired[SocketCounts]
-    loop: NotRequired[LoopInfo]
-    build: NotRequired[Literal["compiled", "interpreted"]]
+    loop: LoopInfo
+    build: Literal["compiled", "interpreted"]
 
 
 class Link(TypedDict):
@@ -342,7 +338,7 @@ class Link(TypedDict):
     active: whether this path is currently used for data.
     loss:   fraction of packets lost, from 0 to 1.
     since:  Unix time when the current state began.
-    reason_code: the kind of `reason`, for programs (docs/reference/problem-codes.md). Older daemons omit it.
+    reason_code: the kind of `reason`, for programs (docs/reference/problem-codes.md).
     """
 
     peer: int
@@ -359,7 +355,7 @@ class Link(TypedDict):
     mtu: int | None
     since: float
     reason: str | None
-    reason_code: NotRequired[str | None]
+    reason_code: str | None
     tx_packets: int
     rx_packets: int
     tx_bytes: int

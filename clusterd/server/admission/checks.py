@@ -15,8 +15,6 @@ from clusterd.text import join_first
 from transport.config import NodeConfig
 from transport.ids import MAX_NODE_ID, MAX_RING_MEMBERS, NodeId
 
-DEVICE_LEVEL = 3
-"""The lowest store level (cfs/limits.py) of clusterd versions that support quorum devices."""
 CLOCK_WARNING, CLOCK_LIMIT = 1.0, 30.0
 """Clock differences in seconds that cause a warning and a refusal, respectively."""
 
@@ -82,9 +80,6 @@ def check_host(
         problems.append(
             _problem(f"{text}: run `clusterctl config set quorum.two_node --unset` on one of its nodes first")
         )
-    if config.quorum.device_address and host.level < DEVICE_LEVEL:
-        text = f"{host.name} runs clusterd {host.version}, which does not support the cluster's quorum device"
-        problems.append(_problem(f"{text}: update it first"))
     if len(config.transport.nodes) >= MAX_RING_MEMBERS:
         problems.append(_problem(f"the cluster already has {MAX_RING_MEMBERS} nodes, which is the maximum"))
     return problems, warnings

@@ -91,10 +91,7 @@ def _is_live(one: Failures, now: float) -> bool:
 
 @lru_cache(MAX_RING_MEMBERS)
 def _decode(data: bytes) -> Counts:
-    """Parse the failure counts in a status value.
-
-    The format of older versions is ignored, because a single address could inflate those counts.
-    """
+    """Parse the failure counts in a status value. Return an empty mapping if the value is invalid."""
     try:
         tables: Any = json.loads(data)
         return {

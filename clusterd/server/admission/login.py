@@ -98,7 +98,7 @@ class Login:
             return None
         if file and self._was_rewritten(ticket, now):
             return None
-        if self._ended.has_ended(ticket.user, ticket.session_name):
+        if self._ended.has_ended(ticket.user, ticket.session):
             return None
         return WebUser(ticket.user, role)
 
@@ -118,7 +118,7 @@ class Login:
         if ticket is None or self._user_of(ticket) is None:
             return ""
         file = self._read_user(ticket.user)
-        return issue_ticket(ticket.user, self._keys.finishing, file, self._wall(), ticket.session_name)
+        return issue_ticket(ticket.user, self._keys.finishing, file, self._wall(), ticket.session)
 
     def _require_tree(self) -> None:
         """Raise Refused while the replicated files are unreadable, because valid credentials would appear invalid."""
@@ -164,7 +164,7 @@ class Login:
         parsed = Ticket.parse(ticket)
         if parsed is None or self._user_of(parsed) is None:
             raise NotAdmitted("the session has ended: log in again")
-        return self._issue(parsed.user, self._read_user(parsed.user), parsed.session_name)
+        return self._issue(parsed.user, self._read_user(parsed.user), parsed.session)
 
     async def change_totp(self, asked: ChangeTotp) -> LoggedIn:
         """Enable or remove a user's second factor, and return a new ticket for the current session.
@@ -175,14 +175,14 @@ class Login:
         if parsed is None or self._user_of(parsed) is None:
             raise NotAdmitted("the session has ended: log in again")
         file = await own_factor.change_factor(self._cluster, self._passwords, parsed.user, asked, self._wall())
-        return self._issue(parsed.user, file, parsed.session_name)
+        return self._issue(parsed.user, file, parsed.session)
 
     def log_out(self, ticket: str) -> LoggedOut:
         """End a ticket's session on all connected nodes. This invalidates all tickets of that session."""
         parsed = Ticket.parse(ticket)
         if parsed is None or self._user_of(parsed) is None:
             return {"ended": False}
-        self._ended.end(parsed.user, parsed.session_name)
+        self._ended.end(parsed.user, parsed.session)
         return {"ended": True}
 
     def on_value_changed(self, event: ValueChanged) -> None:

@@ -73,7 +73,7 @@ class MemberQuery(Generic[Answer]):
         """Send a question to all members, and return their answers, including this node's.
 
         timeout: seconds to wait for the other members once this node has answered. Members that have not answered by
-                 then are omitted. They may have left, or may run an older version.
+                 then are omitted. They may have left.
         Errors that `respond` raises on this node are passed on.
         """
         async with self._one:

@@ -114,11 +114,11 @@ class NodeCluster:
         return await self._measuring.from_all(targets, secret, MEASURED)
 
     def too_slow(self, round_trips: list[float]) -> TooSlow | None:
-        found = self._node.timeouts.shortfall_with(round_trips, clock())
+        found = self._node.timeouts.shortfall_with(round_trips)
         return None if found is None else {"text": str(found), "remedy": found.remedy}
 
     def token_with(self, round_trips: list[float]) -> float:
-        return self._node.timeouts.token_with(round_trips, clock())
+        return self._node.timeouts.token_with(round_trips)
 
     async def raise_timeouts(self, round_trips: list[float]) -> None:
         least = self._node.timeouts.expect_host(round_trips, clock())

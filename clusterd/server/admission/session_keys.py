@@ -7,7 +7,7 @@ cluster key is replaced.
 A member that was offline during a removal still trusts the removed node, and may pass it the new
 cluster key. The signing key therefore also depends on a salt, the file SESSION_SALT, which is replaced
 whenever the certificate authority is. The offline member receives the new salt only after it has
-excluded the removed node. Without a salt file, tickets are signed as in version 0.3.
+excluded the removed node. Without a salt file, the signing key depends only on the cluster key.
 """
 
 from __future__ import annotations

@@ -20,7 +20,6 @@ from typing import Any
 
 from cfs.node_status.service import ValueChanged
 from clusterd.auth.totp import STEP
-from clusterd.health import running_version
 from clusterd.server.admission.member_query import INVALID, StatusValues
 from transport.errors import QueueFull, Refused
 from transport.ids import NodeId
@@ -63,7 +62,10 @@ class UsedCodes:
         self._news = asyncio.Event()
 
     def publish(self) -> None:
-        """Send the used codes to the other nodes. An empty list is sent too, to show that this node tracks codes."""
+        """Send the used codes to the other nodes.
+
+        An empty list is sent too, because a node of version 0.4.0 does not wait for a member that has sent none.
+        """
         self._values.set_value(KEY, json.dumps(self._claims, separators=(",", ":")).encode())
 
     async def claim(self, user: str, step: int) -> bool:
@@ -76,7 +78,8 @@ class UsedCodes:
         self._add({user: claim})
         deadline = self._values.loop.time() + TIMEOUT
         while True:
-            shown = {node: self._claims_of(node).get(user, (0, "")) for node in self._answering_members()}
+            others = [node for node in self._values.names() if node != self._values.me]
+            shown = {node: self._claims_of(node).get(user, (0, "")) for node in others}
             if self._claims.get(user) != claim or any(one != claim and one[0] >= step for one in shown.values()):
                 return False
             silent = [node for node, one in shown.items() if one != claim]
@@ -96,15 +99,6 @@ class UsedCodes:
             with contextlib.suppress(QueueFull):  # without this node's answer, the other one refuses the code
                 self._add(self._claims_of(event.node))
             self._news.set()
-
-    def _answering_members(self) -> list[NodeId]:
-        """Return the other members that must confirm the use of a TOTP code.
-
-        Members whose version of clusterd does not support TOTP are excluded.
-        """
-        get = self._values.get_value
-        others = (node for node in self._values.names() if node != self._values.me)
-        return [node for node in others if get(node, KEY) or not get(node, running_version.KEY)]
 
     def _claims_of(self, node: NodeId) -> Claims:
         return self._without_future(_decode(self._values.get_value(node, KEY)))

@@ -152,7 +152,7 @@ class ClusterProblems:
         if self._node.replica.missing_writes() and not self._node.replica.failed_disks:
             found = [{**one, "fix": self._repair_hint()} if one["code"] == "store_read_only" else one for one in found]
         shared = [*self._store_problems(status["quorum"]["members"]), *self._shared]
-        if status["cluster"].get("removed"):  # the arbiter is no longer this node's concern
+        if status["cluster"]["removed"]:  # the arbiter is no longer this node's concern
             shared = [one for one in shared if one["check"] != device_summary.CHECK]
         busy = {one["node"] for one in shared if one["code"] == "disk_slow"}
         shared = [one for one in shared if one["code"] != "disk_error" or one["node"] not in busy]

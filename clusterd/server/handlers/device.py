@@ -16,6 +16,7 @@ from transport.witness import Reason, WitnessAnswer
 
 _OFF: QuorumDevice = {
     "host": "",
+    "address": None,
     "port": 0,
     "algorithm": "",
     "tie_breaker": "",

@@ -198,7 +198,9 @@ class NetworkMeasurements:
     def _explain_missing_secret(self, row: ProbeRow, peer: NodeId, path: PathRow | None) -> None:
         """Set `state` and `reason` in the result row of a node that has not received the probe secret."""
         if peer in self._node.endpoint.links.reachable():
-            row["state"], row["reason"], row["too_old"] = "unmeasured", "an older version of clusterd runs there", True
+            row["state"] = "unmeasured"
+            row["reason"] = "the node did not answer the request to measure the path"
+            row["too_old"] = True
         else:
             reason = (path.reason if path is not None else None) or "no answer"
             refused = path is not None and path.code is PathCode.REFUSED

@@ -146,7 +146,7 @@ class NodeHandlers:
         log = self._context.host.log
         self.local.start_reports(tasks, log)
         self._ended_sessions.publish()
-        self._passwords.used.publish()  # before the version, without which other nodes wait for this list
+        self._passwords.used.publish()  # before the version: 0.4.0 ignores a member with a version but no list
         self.local.publish(running_version.KEY, RunningVersion(self.version, time.time(), LEVEL, build()).encode())
         self.views.problems.start(tasks, self.local.publish, log)
 

@@ -293,9 +293,10 @@ class NodeViews:
             "route": list(srp.route),
             "detection_s": config.detection,
             "token_s": config.transport.totem.token,
-            "token_reason": self._node.timeouts.reason(self._now()),
+            "token_reason": self._node.timeouts.reason(),
         }
         quorum = self.quorum()
+        tolerance = self._node.predict_tolerance(self._now())
         status: Status = {
             "contract": CONTRACT,
             "time": quorum["time"],
@@ -308,18 +309,17 @@ class NodeViews:
             "loop": self._loop(),
             "build": build(),
             "qdevice": self.device(),
+            "may_fail": {"nodes": list(tolerance.nodes), "arbiter": tolerance.arbiter, "sites": list(tolerance.sites)},
+            "tolerance": {
+                "count": tolerance.count,
+                "obstacle": tolerance.obstacle.value,
+                "concerns": list(tolerance.concerns),
+            },
+            "verdict": "",
+            "problems": [],
         }
-        tolerance = self._node.predict_tolerance(self._now())
-        status["may_fail"] = {
-            "nodes": list(tolerance.nodes),
-            "arbiter": tolerance.arbiter,
-            "sites": list(tolerance.sites),
-        }
-        status["tolerance"] = {
-            "count": tolerance.count,
-            "obstacle": tolerance.obstacle.value,
-            "concerns": list(tolerance.concerns),
-        }
+
+        # These two are derived from the other fields.
         status["verdict"] = self._verdict.text(status, config.quorum)
         status["problems"] = self.problems.find(status)
         return status

@@ -264,8 +264,7 @@ def _chunk(ident: OperationId, path: str, data: Content, offset: int) -> Operati
     """Return the operation that stages the chunk at `offset`.
 
     The operation's id is a hash that includes the chunk's content. A different file that is sent with the same request
-    id therefore cannot continue this upload. The hash also includes the staging id (see `_staging`). Otherwise, this
-    chunk could be mistaken for a final chunk of the same length that an older daemon has staged.
+    id therefore cannot continue this upload. The hash also includes the staging id (see `_staging`).
     """
     chunk = data[offset : offset + _CHUNK]
     staging = _staging(ident)
@@ -277,8 +276,8 @@ def _chunk(ident: OperationId, path: str, data: Content, offset: int) -> Operati
 def _staging(ident: OperationId) -> bytes:
     """Return the id under which the chunks of a large file are staged.
 
-    This id differs from the request's id, under which older daemons staged chunks of a different size. A request that
-    is repeated after an upgrade would otherwise find those old chunks and be unable to continue the upload.
+    The id depends on the chunk size. A request that is repeated at a daemon with another chunk size would otherwise
+    find the chunks of the first attempt, and be unable to continue the upload.
     """
     return hashlib.sha256(b"%d %b" % (_CHUNK, ident.id)).digest()[:16]
 

@@ -88,7 +88,7 @@ async def maintain(request: Request, _: AsyncClient, status: Status) -> Dialog:
         Choice("on", "Enter maintenance", "migrate the node's guests to other nodes"),
         Choice("off", "Leave maintenance", "migrate the guests back"),
     )
-    state = "off" if chosen and chosen.get("mode") == "maintenance" else "on"
+    state = "off" if chosen and chosen["mode"] == "maintenance" else "on"
     return Dialog(
         command="node maintenance",
         title=f"Maintenance of {chosen['name']}" if chosen else "Maintenance of a node",

@@ -19,7 +19,7 @@ ALGORITHMS = (
 
 
 async def set_up_arbiter(_: Request, __: AsyncClient, status: Status) -> Dialog:
-    device = status.get("qdevice")
+    device = status["qdevice"]
     configured: Mapping[str, object] = device if device and device["host"] else {}
 
     def option(key: str, label: str, default: str, choices: tuple[Choice, ...] = ()) -> Field:

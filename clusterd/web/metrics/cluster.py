@@ -32,17 +32,17 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
     info = gauge("clusterd_info", "This node and its version. The value is always 1.")
     node, store = status["node"], status["store"]
     info.add(1, node=node["name"], version=node["version"])
-    held = status["loop"].get("late_s") if "loop" in status else None
+    held = status["loop"]["late_s"]
     return [
         info,
         gauge("clusterd_uptime_seconds", "Time since the start of this node's daemon.", node["uptime_s"]),
         gauge("clusterd_store_writable", "1 if files in /etc/pve can be changed on this node.", store["writable"]),
         gauge("clusterd_store_revision", "Number of changes in /etc/pve so far.", store["revision"]),
         gauge("clusterd_store_bytes", "Total size of the files in /etc/pve.", store["bytes"]),
-        gauge("clusterd_store_max_bytes", "Maximum total size of the files in /etc/pve.", store.get("max_bytes")),
+        gauge("clusterd_store_max_bytes", "Maximum total size of the files in /etc/pve.", store["max_bytes"]),
         gauge("clusterd_store_entries", "Number of files and directories in /etc/pve.", store["entries"]),
-        gauge("clusterd_store_max_entries", "Maximum number of files and directories.", store.get("max_entries")),
-        gauge("clusterd_token_timeout_seconds", "The token timeout in use.", status["ring"].get("token_s")),
+        gauge("clusterd_store_max_entries", "Maximum number of files and directories.", store["max_entries"]),
+        gauge("clusterd_token_timeout_seconds", "The token timeout in use.", status["ring"]["token_s"]),
         counter("clusterd_loop_held_seconds_total", "Time by which the daemon's timers were late.", held),
         gauge(
             "clusterd_certificate_end_seconds", "Unix time at which this node's certificate expires.", certificate_end
@@ -51,7 +51,7 @@ def _node(status: Status, certificate_end: float | None) -> list[Metric]:
 
 
 def _quorum(status: Status) -> list[Metric]:
-    quorum, device = status["quorum"], status.get("qdevice")
+    quorum, device = status["quorum"], status["qdevice"]
     votes = gauge("clusterd_votes", "Votes: expected, highest expected so far, total present, and needed for quorum.")
     for kind, number in cast("dict[str, int]", quorum["votes"]).items():
         votes.add(number, type=kind)
@@ -104,7 +104,7 @@ def _problems(status: Status) -> Metric:
     Problem texts are not used as labels, because each text would create a new time series.
     """
     problems = gauge("clusterd_problems", "Problems of the whole cluster that `clusterctl status` lists, by kind.")
-    kinds = Counter((one["check"], one["severity"]) for one in status.get("problems", []))
+    kinds = Counter((one["check"], one["severity"]) for one in status["problems"])
     for (check, severity), number in kinds.items():
         problems.add(number, check=check.replace(" ", "_"), severity=severity)
     return problems

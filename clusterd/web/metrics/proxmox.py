@@ -59,7 +59,7 @@ def _cluster(status: Status, resources: list[Row]) -> list[Metric]:
 
 def _qdevice(status: Status) -> list[Metric]:
     up = gauge("pve_qdevice_up", "1 if this node is connected to the arbiter.")
-    if device := quorum_device(status.get("qdevice")):
+    if device := quorum_device(status["qdevice"]):
         up.add(device["State"] == "Connected", id=f"cluster/{status['cluster']['name']}")
     return [up]
 

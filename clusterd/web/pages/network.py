@@ -21,7 +21,7 @@ async def load(request: Request, cluster: AsyncClient, status: Status) -> Mappin
     answer = await cluster.links()
     rows = sorted(answer["links"], key=lambda link: (link["link"], link["state"] == "up", link["name"]))
     links = {number: list(group) for number, group in groupby(rows, key=lambda link: link["link"])}
-    problems = [one for one in status.get("problems", ()) if one["check"] == "links"]
+    problems = [one for one in status["problems"] if one["check"] == "links"]
     settings = await read_links(cluster, status)
     network = await read_map(cluster, status)
     wanted = request.query_params.get("link", "")

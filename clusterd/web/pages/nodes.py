@@ -35,7 +35,7 @@ async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Ma
         raise NotFound(f"{name[:63]} is not a node of this cluster", "it may have been removed or renamed")
     (row,) = await _describe(cluster, status, found, {})
     links = (await cluster.links())["links"]
-    problems = [one for one in status.get("problems", ()) if one["node"] == row["id"]]
+    problems = [one for one in status["problems"] if one["node"] == row["id"]]
     return {
         "node": row,
         "links": [link for link in links if link["peer"] == row["id"]],

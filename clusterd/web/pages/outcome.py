@@ -22,7 +22,7 @@ async def close(request: Request) -> Response:
 
 def hide_last(response: Response, status: Status) -> None:
     """Hide the outcome of the latest configuration change. The outcomes of later changes are still shown."""
-    if last := status["cluster"].get("last_trial"):
+    if last := status["cluster"]["last_trial"]:
         _hide(response, str(last["time"]))
 
 

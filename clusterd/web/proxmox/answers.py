@@ -32,7 +32,7 @@ def version(status: Status) -> Row:
 
 def cluster_status(status: Status) -> list[Row]:
     """Return a row for the cluster, followed by a row for each node. A standalone host has only its node row."""
-    cluster, alone = status["cluster"], status["cluster"].get("standalone", False)
+    cluster, alone = status["cluster"], status["cluster"]["standalone"]
     whole = {
         "type": "cluster",
         "id": "cluster",

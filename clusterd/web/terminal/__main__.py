@@ -80,7 +80,7 @@ def record_start(path: str, opening: Opening) -> str:
     Raises another ClientError if a request to the daemon fails.
     """
     with Client(path, name="clusterd-terminal", credential=opening.credential, origin=opening.address) as client:
-        if not client.status()["cluster"].get("terminal"):
+        if not client.status()["cluster"]["terminal"]:
             raise Denied(
                 "Terminals in the web interface are off.", "To turn them on, run: clusterctl config set web.terminal on"
             )

@@ -51,7 +51,7 @@ async def _wait_for_quorum(host: Host) -> dict[int, Guest]:
             await require_own_management(host.cluster)
             await tree.catch_up(host.cluster)
             status = await host.cluster.status()
-            if status["cluster"].get("standalone"):
+            if status["cluster"]["standalone"]:
                 host.log.warning("boot: starting no guests: this host has left its cluster, where they may be running")
                 write_boot_list(host.paths, [])
                 return {}

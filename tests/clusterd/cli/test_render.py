@@ -111,7 +111,7 @@ def test_status_in_local_mode():
 
 
 def test_status_with_unconfirmed_change():
-    """An unconfirmed change has its own line. Answers of older daemons lack this field."""
+    """An unconfirmed change has its own line."""
     answer = FakeBackend().status()
     missing = ["no contact with n3", "link 1 to n2 is down"]
     answer["cluster"]["trial"] = {"until": answer["time"] + 43.2, "missing": missing}
@@ -127,7 +127,6 @@ def test_status_with_programs_that_fence():
     """The token timeout is shown with the programs that need it."""
     answer = FakeBackend().status()
     answer["ring"]["token_s"] = 3.65
-    assert "Token timeout" not in drawn(render.status(answer))
     answer["cluster"]["fencing"] = ["Pacemaker", "sbd"]
     shown = "3650 ms (Pacemaker and sbd"
     assert in_order(drawn(render.status(answer)), "Token timeout:", shown, "Quorum information")
@@ -169,7 +168,7 @@ def test_a_link_that_is_up_may_have_a_problem():
 
 
 def test_a_node_that_keeps_failing_shows_when_it_may_return():
-    """The time is below the table. Older daemons do not report it."""
+    """The time is below the table."""
     rows = FakeBackend().status()["nodes"]
     before = drawn(render.nodes(rows))
     rows[2] |= {"online": False, "held_until": 1e9, "reason": "keeps failing: may rejoin once stable for 4 s"}

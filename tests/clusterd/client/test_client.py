@@ -55,16 +55,11 @@ async def test_a_closed_connection_is_freed_at_once(node: ServedNode):
     assert connection() is None
 
 
-@pytest.mark.parametrize("older", [False, True])
 @pytest.mark.parametrize("size", [PIECE_BYTES, PIECE_BYTES + 1, 3 * PIECE_BYTES, 1 << 20])
-def test_large_file_is_sent_in_pieces_if_the_daemon_accepts_them(node: ServedNode, size: int, older: bool):
-    """A file above the piece size is sent in pieces before the request; an older daemon receives it within the
-    request."""
+def test_large_file_is_sent_in_pieces(node: ServedNode, size: int):
+    """A file above the piece size is sent in pieces before the request."""
     data = (bytes(range(251)) * (size // 251 + 1))[:size]
     with Client(node.path) as client:
-        client.connect()
-        assert client._connection is not None
-        client._connection._protocol.piece_bytes *= not older
         revision = client.put("a", data)["revision"]
         assert client.cas("a", data[::-1], revision)["size"] == size
         client.transaction([{"op": "put", "path": "b", "data": data}])
@@ -238,22 +233,14 @@ def test_an_id_can_be_made_and_kept_before_the_write(node: ServedNode):
 
 
 async def test_a_daemon_that_ignores_the_credential_is_refused(node: ServedNode, monkeypatch: pytest.MonkeyPatch):
-    """After an upgrade, the previous daemon may run for a while. Everybody would have the web service's own rights."""
+    """Otherwise, every user would have the web service's own permissions."""
     greet = Connection._greet
     monkeypatch.setattr(Connection, "_greet", lambda self, version, credential: greet(self, version, None))
-    with Client(node.path, credential="anna:guess") as client, pytest.raises(Failed, match="previous version"):
+    with Client(node.path, credential="anna:guess") as client, pytest.raises(Failed, match="ignored"):
         await asyncio.to_thread(client.status)
     async with AsyncClient(node.path, credential="anna:guess") as caller:
-        with pytest.raises(Failed, match="previous version"):
+        with pytest.raises(Failed, match="ignored"):
             await caller.status()
-
-
-def test_daemon_without_log_index_gets_short_ids():
-    """For an older daemon, which reports no log index, ids have 32 hex digits only."""
-    told = {"hello": 1, "version": "0", "node": {"id": 1, "name": "n1"}, "cluster": "c", "may": [], "max_file_bytes": 1}
-    hello = protocol.Hello(told, 0.0)
-    assert not hello.log_index_is_old(1e9)
-    assert len(hello.new_operation_id()) == 32
 
 
 @pytest.mark.parametrize("failure", [StagingGone("gone"), Expired("late", "0" * 32, never=True)])
@@ -351,7 +338,9 @@ def test_undecodable_answer_leaves_the_outcome_unknown(tmp_path: Path, answer: b
             accepted, _ = server.accept()
             with accepted:
                 accepted.recv(1 << 16)
-                accepted.sendall(frames.pack({**hello, "max_file_bytes": 9}))
+                accepted.sendall(
+                    frames.pack({**hello, "max_file_bytes": 9, "log_index": 0, "piece_bytes": PIECE_BYTES})
+                )
                 accepted.recv(1 << 16)
                 accepted.sendall(answer)
                 accepted.recv(1 << 16)

@@ -36,7 +36,7 @@ async def test_previous_addresses_stay_open_until_a_change_is_confirmed():
     follower._client = client  # type: ignore[assignment]
 
     async def opened(**cluster: Any) -> set[str]:
-        client.cluster = cluster
+        client.cluster = {"firewall": True, "removed": None, "trial": None} | cluster
         await follower._read_packets()
         assert follower._packets is not None
         return {packet.source for packet in follower._packets if packet.inward}

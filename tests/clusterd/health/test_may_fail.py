@@ -145,7 +145,7 @@ def test_an_empty_arbiter_that_only_one_node_reaches_has_no_record() -> None:
 
 
 def test_an_arbiter_that_does_not_report_its_disk_is_not_relied_on(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Version 0.3.0 does not. The warning appears once that has lasted for a while."""
+    """The warning appears once that has lasted for a while."""
     monkeypatch.setattr(
         arbiter_view, "write_answer", lambda to, answer: extension.write_answer(to, replace(answer, has_record=None))
     )

@@ -248,9 +248,9 @@ def test_a_change_that_only_waits_for_a_disk_is_not_said_to_be_rolled_back():
         b"{}",
         b'{"links": [[1]]}',
         b'{"links": [[1e999, 1, ""]]}',
-        b'{"links": [], "restart": [], "problems": [7]}',
-        b'{"links": [], "restart": ["\\ud800"], "problems": []}',
-        b'{"links": [], "restart": [], "problems": [], "fencing": 7}',
+        b'{"links": [], "restart": ["a"], "problems": [7], "fencing": [], "onsets": {}, "lossy": []}',
+        b'{"links": [], "restart": ["\\ud800"], "problems": [], "fencing": [], "onsets": {}, "lossy": []}',
+        b'{"links": [], "restart": ["a"], "problems": [], "fencing": 7, "onsets": {}, "lossy": []}',
     ],
 )
 def test_report_in_unknown_format(data: bytes):

@@ -79,10 +79,10 @@ def test_all_files_follow_a_new_group(store: Store) -> None:
     assert attributes(mount, node)[12] == 33
 
 
-def test_an_older_daemon_names_no_group() -> None:
+def test_a_daemon_without_a_group() -> None:
     """Files belong to the group root if the daemon does not report a group."""
     ownership = Ownership(0)
-    ownership.update({"node": "n1"}, writable=True)
+    ownership.update({"node": "n1", "group": None}, writable=True)
     assert ownership.group == 0
 
 

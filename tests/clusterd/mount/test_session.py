@@ -29,6 +29,7 @@ from transport.errors import ClusterError, NoQuorum, OutcomeUnknown, QueueFull, 
 
 HANG_UP, SILENCE = "hang up", "silence"
 HELLO = {"hello": PROTOCOL, "version": "1", "node": {"id": 1, "name": "n1"}, "cluster": "c", "may": ["write"]}
+HELLO |= {"log_index": 0, "piece_bytes": 1 << 18}
 STALE = Expired("begun when the log was longer", never=True)
 
 

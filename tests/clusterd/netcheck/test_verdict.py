@@ -66,11 +66,11 @@ def test_high_latency_is_only_a_warning(latency: float, nodes: int | None, level
             {
                 "answered": 0,
                 "state": "unmeasured",
-                "reason": "an older version of clusterd runs there",
+                "reason": "the node did not answer the request to measure the path",
                 "too_old": True,
             },
             "usable",
-            "an older version of clusterd runs",
+            "did not answer the request",
             "",
         ),
         ({"answered": 0, "state": "unmeasured", "reason": "hp9 is no address"}, "bad", "hp9 is no address", ""),

@@ -62,6 +62,7 @@ def test_a_quorate_cluster_needs_no_way_out(node: ServedNode):
 
 DEVICE = {
     "host": "192.0.2.9",
+    "address": None,
     "port": 5403,
     "algorithm": "ffsplit",
     "tie_breaker": "lowest",

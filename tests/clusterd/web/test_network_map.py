@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import pytest
-
-from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.web.invented import InventedCluster, served
 
 
@@ -17,7 +14,7 @@ def test_paths_that_are_down_come_first() -> None:
 
 
 def test_a_node_without_a_report_is_named() -> None:
-    """It runs an earlier version. The other nodes' paths are shown."""
+    """It has not reported yet. The other nodes' paths are shown."""
     with served(InventedCluster(10, "healthy")) as browser:
         text = browser.get("/network").text
     assert " hp10." in text and text.count("<td>?</td>") == 9
@@ -28,11 +25,3 @@ def test_large_clusters_show_states_without_latencies() -> None:
         text = browser.get("/network").text
     assert text.count("<td>·</td>") == 63 * 63 and "Paths between nodes" in text
     assert len(text) < 200_000
-
-
-def test_a_daemon_of_the_previous_version_has_no_map(monkeypatch: pytest.MonkeyPatch) -> None:
-    """During an update, the web service may already be newer than the daemon."""
-    monkeypatch.delitem(OPERATIONS, "value_list")
-    with served(InventedCluster(3, "healthy")) as browser:
-        answer = browser.get("/network")
-    assert answer.status_code == 200 and "Latency between nodes" not in answer.text

@@ -43,13 +43,13 @@ class Daemon:
         return {**told, "authority": AUTHORITY.certificate.decode()}
 
 
-def shown(identity: Identity, name: str | None = None, address: str = "10.0.0.9") -> str:
+def shown(identity: Identity, name: str | None = None) -> str:
     """Return the certificate that a new connection receives."""
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
     client = trusting.wrap_bio(to_client, to_server, server_hostname=name)
-    server = identity.context_for(address).wrap_bio(to_server, to_client, server_side=True)
+    server = identity.context.wrap_bio(to_server, to_client, server_side=True)
     for side in (client, server, client):
         with contextlib.suppress(ssl.SSLWantReadError):
             side.do_handshake()
@@ -113,10 +113,3 @@ async def test_a_removed_own_certificate_is_no_longer_served():
     assert await identity.refresh(daemon)
     assert shown(identity, "n1.example.com") == CLUSTER.certificate.decode()
     assert not identity.is_own_name("n1.example.com")
-
-
-async def test_nodes_of_the_previous_version_get_the_clusters_certificate_for_the_nodes_name():
-    identity, _ = await loaded(issue("hp1"))
-    nodes: Any = [{"name": f"hp{n}", "local": n == 1, "addresses": [f"10.0.0.{n}"]} for n in (1, 2)]
-    identity.nodes = nodes
-    assert shown(identity, "hp1", "::ffff:10.0.0.2") == CLUSTER.certificate.decode() != shown(identity, "hp1")

@@ -99,12 +99,21 @@ class FakeDaemon:
         )
         may_fail = {"nodes": sorted(self.members) if len(self.members) == 3 else []}
         nodes = self._list_nodes()
-        return {"node": node, "cluster": cluster, "quorum": self.read_quorum(), "nodes": nodes, "may_fail": may_fail}
+        return {
+            "node": node,
+            "cluster": cluster,
+            "quorum": self.read_quorum(),
+            "nodes": nodes,
+            "may_fail": may_fail,
+            "qdevice": None,
+            "problems": [],
+        }
 
     def _list_nodes(self) -> Any:
         return [
             {"id": one.id, "name": one.name, "votes": 1, "addresses": ["127.0.0.1"]}
             | {"online": one.id in self.members, "local": one is self}
+            | {"site": None, "mode": "active", "gives_way": None, "too_slow": False}
             for one in self._cluster.daemons
         ]
 

@@ -107,7 +107,7 @@ class Queries:
         return self._running(node).timeouts._kept.timeouts.lowerings
 
     def token_reason(self, node: NodeId) -> str:
-        return self._running(node).timeouts.reason(self._host(node).now())
+        return self._running(node).timeouts.reason()
 
     def too_slow(self, node: NodeId) -> str:
         """Return what `clusterctl status` says about a network that is slower than its timeouts, or ""."""

@@ -83,7 +83,7 @@ def test_a_provisional_key_changes_nothing_until_it_is_confirmed(arbiter: Runnin
         return {str(path): path.read_bytes() for path in arbiter.state.glob("*/*")}
 
     before = files()
-    assert check_token(*where, token, original.certificate)
+    check_token(*where, token, original.certificate)
     copy = enroll(*where, token, NODES, original.certificate)
     assert copy.provisional and not is_enrolled(*where, copy)
     with pytest.raises(Denied):  # it must not be exchanged for a lasting one

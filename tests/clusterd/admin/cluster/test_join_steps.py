@@ -121,7 +121,7 @@ class Host:
         self._step("vote")
         self.config = text
         self.changes.append((self.votes, device_section.device_votes(ConfigDraft(text.encode()))))
-        return {}
+        return {"confirm_s": None}
 
     def remove(self, path: str) -> None:
         self.removed.append(path)

@@ -21,7 +21,7 @@ def notes_after(run: Callable[[Mock], object]) -> list[str]:
     client = Mock()
     client.config_text.return_value = {"text": "totem {\n  config_version: 1\n}\n", "config_version": 1}
     client.nodes.return_value = {"nodes": []}
-    client.configure.return_value = {"confirm_s": 60.0}
+    client.configure.return_value = {"confirm_s": 60.0, "confirm_why": None, "warnings": []}
     client.config_confirmed.side_effect = KeyboardInterrupt
     with pytest.raises(KeyboardInterrupt) as caught:
         run(client)

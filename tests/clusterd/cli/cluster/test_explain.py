@@ -12,7 +12,7 @@ from clusterd.cli.render import to_text
 from quorum.options import QuorumOptions
 from tests.clusterd.cli.conftest import Ctl
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.fake import CONFIG
+from tests.clusterd.fake import CONFIG, FakeBackend
 from tests.quorum.test_outlook import world_after
 from tests.quorum.world import options_of
 
@@ -25,8 +25,14 @@ def explained(chosen: QuorumOptions, *rings: tuple[int, ...]) -> QuorumReport:
     votes |= {"total": verdict.total, "quorum": verdict.quorum}
     told: Any = {"time": 1.0, "members": list(here), "quorate": verdict.quorate, "reason": verdict.reason}
     nodes = [{"id": i, "name": f"n{i}", "votes": chosen.votes[i], "online": i in here} for i in chosen.votes]
-    status: Any = {"quorum": {**told, "votes": votes, "flags": []}, "nodes": nodes, "cluster": {}}
-    return QuorumReport(status, chosen)
+    return QuorumReport(status_of({**told, "votes": votes, "flags": []}, nodes), chosen)
+
+
+def status_of(quorum: Any, nodes: list[Any], device: Any = None) -> Any:
+    """Return a status in which only the votes limit which nodes may fail."""
+    status = FakeBackend().status()
+    nodes = [status["nodes"][0] | node for node in nodes]
+    return status | {"quorum": quorum, "nodes": nodes, "qdevice": device}
 
 
 def text_of(told: QuorumReport, monkeypatch: pytest.MonkeyPatch) -> str:
@@ -211,12 +217,7 @@ def with_arbiter(*members: int, connected: tuple[int, ...] = (1, 2), votes_for: 
         for i in (1, 2)
     ]
     device = {"state": "connected" if members[0] in connected else "connecting", "reason": "connection refused"}
-    status: Any = {
-        "quorum": told,
-        "nodes": nodes,
-        "cluster": {},
-        "qdevice": {**device, "casting": votes_for, "witness": None},
-    }
+    status = status_of(told, nodes, {**device, "casting": votes_for, "witness": None})
     return QuorumReport(status, chosen)
 
 

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from cfs.limits import LEVEL
 from clusterd.admin.cluster.update_status import UpdateReport
 from clusterd.cli.cluster import update_status
 from clusterd.cli.render import to_text
@@ -120,12 +121,12 @@ def test_nodes_that_keep_a_feature_from_becoming_active() -> None:
 
 
 def test_json(ctl: Ctl) -> None:
-    """With a daemon that reports neither levels nor other nodes' versions, these are null, and the exit code is 0."""
+    """If the nodes have not reported their levels and versions, these are null, and the exit code is 0."""
     run = ctl("update", "status", "--json")
     assert (run.status, run.err) == (0, "")
     first, second, _ = run.json["nodes"]
     assert (first["version"], first["level"], second["version"]) == ("0.1.0", None, None)
-    assert run.json["level"] == {"active": None, "newest": None, "blocked_by": []}
+    assert run.json["level"] == {"active": LEVEL, "newest": LEVEL, "blocked_by": []}
 
 
 @pytest.mark.parametrize("change", [

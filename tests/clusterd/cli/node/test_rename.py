@@ -99,7 +99,8 @@ def test_a_new_cluster_name_keeps_the_warnings_of_the_nodes(
     ctl: Ctl, node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def warn(*_: object) -> Any:
-        return {"config_version": 2, "changed": ["totem.cluster_name"], "needs_restart": [], "warnings": ["unwise"]}
+        result = {"config_version": 2, "changed": ["totem.cluster_name"], "needs_restart": []}
+        return {**result, "confirm_s": None, "confirm_why": None, "warnings": ["unwise"]}
 
     monkeypatch.setattr(node.backend, "configure", warn)
     monkeypatch.setattr("clusterd.admin.cluster.discovery.warn_of_same_name", lambda *_: "taken")

@@ -32,7 +32,8 @@ def status(nodes: int, online: set[int], current: set[int]) -> Status:
     answer = {
         "node": {"id": 1},
         "nodes": [
-            {"id": node, "name": f"n{node}", "votes": 1, "online": node in online} for node in range(1, nodes + 1)
+            {"id": node, "name": f"n{node}", "votes": 1, "online": node in online, "mode": "active", "gives_way": None}
+            for node in range(1, nodes + 1)
         ],
         "quorum": {
             "quorate": len(online) >= needed,

@@ -24,11 +24,9 @@ from clusterd.control.errors import ConfigRefused
 from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
 from clusterd.control.responses.network import ProbeRow, ProbeTarget, TooSlow
-from clusterd.health import running_version
 from clusterd.paths import JOIN_PASSWORD, JOIN_TOKENS, JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission import known_addresses
 from clusterd.server.admission.admission import Admission, Busy, NotAdmitted
-from clusterd.server.admission.checks import DEVICE_LEVEL
 from clusterd.server.admission.guesses import FREE_ADDRESSES, KEY, Guesses
 from clusterd.server.admission.member_query import StatusValues
 from clusterd.server.admission.password_check import PasswordCheck
@@ -129,9 +127,9 @@ class World:
         log = logging.getLogger("admission")
         return Admission(self.cluster, lambda: self.now, lambda: NOW + self.now, log, self.password_check())
 
-    def password_check(self) -> PasswordCheck:
-        """Return the password check of another node."""
-        values = self.status_values()
+    def password_check(self, own: StatusValues | None = None) -> PasswordCheck:
+        """Return the password check of the node with these status values, by default of another node."""
+        values = own or self.status_values()
 
         def set_value(key: str, data: bytes) -> None:
             self.values[values.me][key] = data
@@ -157,7 +155,7 @@ class World:
     def status_values(self) -> StatusValues:
         """Return another node's access to the status values. All nodes see those of the others."""
         me = len(self.values) + 1
-        self.values[me] = {running_version.KEY: b"{}"}
+        self.values[me] = {}
         return StatusValues(
             asyncio.get_running_loop(),
             me,
@@ -538,7 +536,7 @@ async def test_a_change_with_unknown_outcome_is_cleaned_up(world: World):
 
 
 async def test_some_problems_can_be_overridden(world: World):
-    """A host of version 0.3.0, which cannot bring its guests along, joins without them with --force."""
+    """A host that has guests but does not describe them joins without them with --force."""
     with_guests = JoiningHost("hp4", {0: "10.0.0.4"}, b"\x04" * 32, version="0.1.0", guests=(100,))
     with pytest.raises(Refused, match="hp4 has guests"):
         await world.admission.admit("10.0.0.4", TOKEN, with_guests, TICKET)
@@ -583,9 +581,8 @@ async def with_device(world: World) -> None:
 async def test_a_host_joins_beside_a_quorum_device(world: World) -> None:
     """The device keeps its vote until the host requests its own (V16)."""
     await with_device(world)
-    host = replace(HP4, level=DEVICE_LEVEL)
-    assert (await world.admission.check("10.0.0.4", TOKEN, host))["problems"] == []
-    await world.admission.admit("10.0.0.4", TOKEN, host, TICKET)
+    assert (await world.admission.check("10.0.0.4", TOKEN, HP4))["problems"] == []
+    await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
     assert world.cluster.names() == ["n1", "n2", "hp4"]
     assert device_section.device_votes(ConfigDraft(world.cluster.config.text)) == 1
 
@@ -595,7 +592,7 @@ async def test_no_host_joins_while_the_devices_vote_is_needed(world: World) -> N
     await with_device(world)
     world.cluster.against = ["2 of 2 votes needed, but 1 present: quorum would be lost"]
     with pytest.raises(Refused, match="start the missing nodes, or remove them with `clusterctl node remove`"):
-        await world.admission.admit("10.0.0.4", TOKEN, replace(HP4, level=DEVICE_LEVEL), TICKET)
+        await world.admission.admit("10.0.0.4", TOKEN, HP4, TICKET)
     assert world.cluster.names() == ["n1", "n2"]
 
 

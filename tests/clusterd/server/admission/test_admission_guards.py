@@ -20,7 +20,7 @@ from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningHost
 from clusterd.paths import JOINING_FOLDER, LEAVING_FOLDER
 from clusterd.server.admission.admission import Busy, NotAdmitted
-from clusterd.server.admission.checks import CLOCK_LIMIT, DEVICE_LEVEL, check_host, choose_id
+from clusterd.server.admission.checks import CLOCK_LIMIT, check_host, choose_id
 from clusterd.server.admission.device_votes import IDLE_TIMEOUT
 from quorum.device.credentials import PATH as DEVICE_CREDENTIALS
 from tests.clusterd.config.samples import BASE, config_of, identity, node, nodelist, three
@@ -222,7 +222,7 @@ async def test_the_first_change_towards_the_vote_is_tried_in_advance(world: Worl
     world.cluster.objections = lambda text: tried.append(text) or []  # type: ignore[method-assign]
     if device:
         await with_device(world)
-    await admit(world, replace(HP4, level=DEVICE_LEVEL))
+    await admit(world, HP4)
     assert [one.votes for one in config_of(tried[0].decode()).transport.nodes.values()] == votes
     assert device_section.device_votes(ConfigDraft(tried[0])) == 0
 

@@ -9,7 +9,7 @@ import pytest
 
 from clusterd.auth.rate_limit import FAILURES, MAX_ADDRESSES, WINDOW, Attempts
 from clusterd.control.requests.joining import JoiningHost
-from clusterd.server.admission.checks import DEVICE_LEVEL, check_host, choose_id
+from clusterd.server.admission.checks import check_host, choose_id
 from tests.clusterd.config.samples import config_of, three
 
 CONFIG = config_of(three())  # node N has 10.0.0.N on link 0
@@ -111,12 +111,3 @@ def test_the_number_of_stored_addresses_is_limited():
     for number in range(MAX_ADDRESSES * 2):
         attempts.failed(str(number), 0.0)
     assert len(attempts._failures) == MAX_ADDRESSES
-
-
-@pytest.mark.parametrize(("level", "problem"), [(0, True), (DEVICE_LEVEL - 1, True), (DEVICE_LEVEL, False)])
-def test_an_older_host_cannot_join_beside_an_arbiter(level: int, problem: bool):
-    """Older versions would count the device's votes without knowing who casts them."""
-    config = replace(CONFIG, quorum=replace(CONFIG.quorum, device=True, device_address="10.0.0.9:5403"))
-    problems, _ = check_host(replace(GOOD, level=level), config, {1, 2, 3}, "0.1.0")
-    text = "hp4 runs clusterd 0.1.0, which does not support the cluster's quorum device: update it first"
-    assert [one["message"] for one in problems] == [text] * problem

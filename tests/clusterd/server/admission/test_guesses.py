@@ -106,7 +106,7 @@ async def test_a_failure_publishes_nothing(world: World):
     assert not await passes(check, HOME, "wrong") and repr(world.values) == before
 
 
-async def test_the_count_of_an_older_node_makes_nobody_wait(world: World):
+async def test_a_count_in_an_unknown_format_makes_nobody_wait(world: World):
     world.values[99] = {KEY: b'{"failures": 99, "time": %d}' % NOW}
     assert await passes(world.password_check(), HOME)
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import hashlib
-import hmac
 import json
 
 import pytest
@@ -33,8 +31,9 @@ class LoginWorld(World):
         self.login = self.another_node()
 
     def another_node(self) -> Login:
-        ended = EndedSessions(self.status_values(), lambda: NOW + self.now, lambda _: None)
-        return Login(self.cluster, self.password_check(), ended, lambda: NOW + self.now)
+        values = self.status_values()
+        ended = EndedSessions(values, lambda: NOW + self.now, lambda _: None)
+        return Login(self.cluster, self.password_check(values), ended, lambda: NOW + self.now)
 
 
 @pytest.fixture
@@ -236,17 +235,6 @@ async def test_a_logout_ends_all_tickets_of_the_session_and_no_other_one(world: 
     assert world.login.log_out(first) == {"ended": False}
     with pytest.raises(NotAdmitted, match="log in again"):
         world.login.renew(first)
-
-
-async def test_a_ticket_of_the_previous_version_is_valid_and_can_end(world: LoginWorld):
-    name = f"admin:{int(NOW):x}:"
-    own = hmac.digest(world.cluster.cluster_key, b"clusterd web sessions", "sha256")
-    file = hashlib.sha256(password_file_of(world)).digest()
-    ticket = name + base64.urlsafe_b64encode(hmac.digest(own, name.encode() + file, "sha256")[:18]).decode()
-    assert world.login.identify(ticket) == WebUser("admin", "admin")
-    renewed = world.login.renew(ticket)["ticket"]
-    world.login.log_out(renewed)
-    assert world.login.identify(ticket) is None and world.login.identify(renewed) is None
 
 
 def password_file_of(world: LoginWorld) -> bytes:

@@ -24,7 +24,6 @@ from clusterd.auth.web_users import user_file, user_path
 from clusterd.control.errors import CodeRequired
 from clusterd.control.requests import OPERATIONS
 from clusterd.control.requests.logins import ChangeTotp
-from clusterd.health import running_version
 from clusterd.paths import JOIN_PASSWORD
 from clusterd.server.admission import used_codes
 from clusterd.server.admission.join_password import JOIN_TIME
@@ -133,7 +132,7 @@ def test_only_one_function_checks_a_password_from_the_network():
 
 
 def test_a_check_that_knows_no_second_factor_refuses_the_password(world: LoginWorld):
-    """Version 0.3.0 checks passwords with this function alone."""
+    """Code that checks a password with this function alone cannot bypass the second factor."""
     assert not password.matches(PASSWORD, totp.with_factor(password.password_file(PASSWORD), FACTOR))
 
 
@@ -180,14 +179,11 @@ async def test_a_used_code_is_on_the_disk_before_it_is_accepted(world: LoginWorl
     assert not await UsedCodes(values, lambda _, done: done(), writes[0][0]).claim("anna", 7)
 
 
-async def test_a_silent_member_prevents_a_login_unless_it_is_older(world: LoginWorld, monkeypatch: pytest.MonkeyPatch):
+async def test_a_silent_member_prevents_a_login(world: LoginWorld, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(used_codes, "TIMEOUT", 0.05)
     world.values[99] = {}
     with pytest.raises(Refused, match="did not confirm"):
         await world.login.log_in(ADDRESS, "admin", PASSWORD, CODE)
-    monkeypatch.setattr(used_codes, "TIMEOUT", 60)
-    world.values[99] = {running_version.KEY: b"{}"}
-    assert await logs_in(world, NEXT)
 
 
 async def test_the_used_codes_of_many_users_fit_into_a_status_value(world: LoginWorld):

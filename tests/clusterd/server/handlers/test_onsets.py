@@ -57,12 +57,11 @@ def test_time_of_another_member(other: float, expected: float):
     assert times(onsets, 1002.0, problem("a")) == [expected]
 
 
-@pytest.mark.parametrize("check, code", [("arbiter", OTHER_PROBLEM)])
-@pytest.mark.parametrize("since", ["", ',"since":NaN', ',"since":1e300', ',"since":"x"'])
-def test_report_without_code_or_usable_time(check: str, code: str, since: str):
-    old = f'{{"severity":"warning","node":2,"text":"t","fix":null,"check":"{check}"{since}}}'
-    report = NodeReport.decode(f'{{"links":[],"restart":[],"problems":[{old}]}}'.encode())
-    assert [(one["code"], one["since"]) for one in Onsets().date(report.problems, 7.0)] == [(code, 7.0)]
+@pytest.mark.parametrize("since", [float("nan"), 1e300, "x"])
+def test_report_without_usable_time(since: float):
+    sent = NodeReport(problems=({**problem("a"), "since": since},))
+    report = NodeReport.decode(sent.encode())
+    assert [one["since"] for one in Onsets().date(report.problems, 7.0)] == [7.0]
 
 
 def test_all_members_show_when_a_node_went_offline():

@@ -151,8 +151,8 @@ async def test_two_large_files_under_one_id_are_never_mixed():
     assert store.state.cat("f") == BIG
 
 
-async def test_chunks_staged_by_an_older_daemon_are_not_reused():
-    """A retry after an update stages all chunks again, because older daemons used a different chunk size."""
+async def test_chunks_of_another_size_are_not_reused():
+    """A retry stages all chunks again if the first attempt used a different chunk size."""
     store = Store()
     for offset in range(0, len(BIG), INLINE_BYTES):
         chunk = BIG[offset : offset + INLINE_BYTES]
