@@ -15,9 +15,11 @@ from guests.cluster.overview import read_reports
 from guests.cluster.tree import Change
 from guests.config.backup_plan import BackupPlan
 
+_MAX_VMID_DIGITS = 10
+
 
 class BackedUp(TypedDict):
-    """A new backup. frozen: False if it is like the disks after a power cut."""
+    """A new backup. frozen: False if it is only crash-consistent, like the disks after a power cut."""
 
     id: int
     backup: str
@@ -51,12 +53,12 @@ class BackupRow(TypedDict):
 async def back_up(session: Session, vmid: int, storage: str, plan: BackupPlan | None) -> BackedUp:
     """Back a guest up now. plan: its schedule from then on, which is stored only if this backup succeeds."""
     guest = await session.read_guest(vmid)
-    done = await session.ask_owner(guest, "backup", storage=storage, scheduled=plan is not None)
-    session.report(f"backed up VM {vmid} to {done['backup']}: {format_size(done['bytes'])}")
+    answer = await session.ask_owner(guest, "backup", storage=storage, scheduled=plan is not None)
+    session.report(f"backed up VM {vmid} to {answer['backup']}: {format_size(answer['bytes'])}")
     if plan is not None:
         await _write_plan(session, vmid, plan.text)
         session.report(f"from now on, the VM is backed up {describe_plan(plan)}")
-    return {"id": vmid, "backup": done["backup"], "bytes": done["bytes"], "frozen": done["frozen"]}
+    return {"id": vmid, "backup": answer["backup"], "bytes": answer["bytes"], "frozen": answer["frozen"]}
 
 
 def describe_plan(plan: BackupPlan) -> str:
@@ -66,15 +68,19 @@ def describe_plan(plan: BackupPlan) -> str:
 async def unschedule(session: Session, vmid: int) -> Unscheduled:
     """End a guest's scheduled backups. The existing ones stay."""
     changed = await _write_plan(session, vmid, "")
-    session.report(f"VM {vmid} {'is no longer backed up' if changed else 'had no schedule; nothing was changed'}")
+    outcome = "is no longer backed up" if changed else "had no schedule; nothing was changed"
+    session.report(f"VM {vmid} {outcome}")
     return {"id": vmid, "changed": changed}
 
 
 async def _write_plan(session: Session, vmid: int, text: str) -> bool:
+    """Replace a guest's backup schedule, or delete it if `text` is empty. Return True if it has changed."""
+    path = backup_plan_path(vmid)
     while True:
         await tree.catch_up(session.cluster)
+        file = await tree.read_file(session.cluster, path)
         change = Change()
-        change.write(backup_plan_path(vmid), await tree.read_file(session.cluster, backup_plan_path(vmid)), text)
+        change.write(path, file, text)
         with suppress(Conflict):
             await change.commit(session.cluster)
             return bool(change.parts)
@@ -90,44 +96,74 @@ async def list_backups(session: Session, vmid: int | None) -> list[BackupRow]:
 
 async def _collect_backups(session: Session, vmid: int | None) -> tuple[list[BackupRow], dict[str, ClientError]]:
     """Return the backups on the nodes that run guests, and the error of each node that did not list its own."""
+    await session.join_group()
+    nodes = sorted(await read_reports(session.cluster))
+    if not nodes:
+        this_node = await tree.require_node(session.cluster, None)
+        nodes = [this_node["name"]]
+
     rows: dict[tuple[str, str], BackupRow] = {}
     errors = {}
-    await session.join_group()
-    for node in sorted(await read_reports(session.cluster)) or [
-        (await tree.require_node(session.cluster, None))["name"]
-    ]:
+    for node in nodes:
         try:
-            found = (await session.ask(node, "list-backups", vmid=vmid))["backups"]
+            answer = await session.ask(node, "list-backups", vmid=vmid)
         except ClientError as error:
             errors[node] = error
             continue
-        for one in found:
-            key = one["backup"], "" if one.pop("shared") else node
-            rows.setdefault(key, one | {"nodes": []})["nodes"].append(node)
+
+        # A backup on shared storage gets one row for all nodes. Local backups of the same name are different backups.
+        for entry in answer["backups"]:
+            is_shared = entry.pop("shared")
+            key = (entry["backup"], "" if is_shared else node)
+            row = rows.setdefault(key, entry | {"nodes": []})
+            row["nodes"].append(node)
     return sorted(rows.values(), key=lambda row: (row["id"], row["time"])), errors
 
 
 async def restore(session: Session, backup: str, vmid: int | None, node: str | None, storage: str | None) -> Created:
-    """Create a guest from a backup. If `node` cannot read that, the guest is restored beside it, and then moved.
+    """Create a guest from a backup. Raises NotFound if no node has the backup.
 
-    vmid:    its number, or None for the next free one.
-    node:    None for this node or, if that cannot read the backup, for one that can.
+    If `node` cannot read the backup, the guest is restored on a node that can, and then migrated.
+
+    vmid:    the new guest's ID, or None for the next free one.
+    node:    None for this node or, if this node cannot read the backup, for one that can.
     storage: for all disks, or None for their original storages.
     """
-    wanted, number = (await tree.require_node(session.cluster, node))["name"], backup.partition("/vm-")[2].split("-")[0]
-    is_number = number.isascii() and number.isdigit() and len(number) < 11
-    rows, errors = await _collect_backups(session, int(number)) if is_number else ([], {})
-    holders = [name for row in rows if row["backup"] == backup for name in row["nodes"]]
-    if not holders and errors:
-        silent, error = next(iter(errors.items()))
-        error.message = f"cannot look for the backup on {silent}: {error.message}"
-        raise error
-    if not holders:
-        raise NotFound(
-            f"the backup {backup[:120]} was not found on any node that runs clusterd-guests",
-            "run `clusterctl guest backups`",
-        )
+    wanted = (await tree.require_node(session.cluster, node))["name"]
+    holders = await _find_holders(session, backup)
     holder = wanted if wanted in holders else holders[0]
-    vmid = int((await session.ask(holder, "restore", backup=backup, vmid=vmid, storage=storage))["id"])
-    session.report(f"restored VM {vmid} on {holder}")
-    return await migrate_new_guest(session, vmid, holder, node)
+
+    answer = await session.ask(holder, "restore", backup=backup, vmid=vmid, storage=storage)
+    restored_vmid = int(answer["id"])
+    session.report(f"restored VM {restored_vmid} on {holder}")
+    return await migrate_new_guest(session, restored_vmid, holder, node)
+
+
+async def _find_holders(session: Session, backup: str) -> list[str]:
+    """Return the nodes that can read a backup. Raises ClientError if there is none."""
+    original_vmid = _parse_vmid(backup)
+    if original_vmid is not None:
+        rows, errors = await _collect_backups(session, original_vmid)
+        holders = [name for row in rows if row["backup"] == backup for name in row["nodes"]]
+        if holders:
+            return holders
+
+        # The backup may be on a node that could not list its backups.
+        if errors:
+            failed_node, error = next(iter(errors.items()))
+            error.message = f"cannot look for the backup on {failed_node}: {error.message}"
+            raise error
+
+    raise NotFound(
+        f"the backup {backup[:120]} was not found on any node that runs clusterd-guests",
+        "run `clusterctl guest backups`",
+    )
+
+
+def _parse_vmid(backup: str) -> int | None:
+    """Return the guest ID in a backup's name, or None if the name has none."""
+    after_prefix = backup.partition("/vm-")[2]
+    digits = after_prefix.split("-")[0]
+    if digits.isascii() and digits.isdigit() and len(digits) <= _MAX_VMID_DIGITS:
+        return int(digits)
+    return None

@@ -31,7 +31,7 @@ class NewGuest(NamedTuple):
     memory:  the memory size in MiB.
     disks:   the storage name and the size in bytes of each disk.
     image:   a disk image on this host to import into the first disk.
-    bridges: the bridge of each network card, such as `vmbr0,tag=10`.
+    bridges: the bridge of each network interface, such as `vmbr0,tag=10`.
     emulate: True to run without KVM.
     demo:    True to install the small demo program from guests/config/counter.py.
     """
@@ -64,7 +64,7 @@ class Destroyed(TypedDict):
 
 
 class Reserved(TypedDict):
-    """A free guest number. reserved_s: the seconds for which nobody else is given it; 0 after a dry run."""
+    """A free guest ID. reserved_s: the seconds for which nobody else is given it; 0 after a dry run."""
 
     id: int
     reserved_s: float
@@ -74,33 +74,47 @@ def parse_disk(text: str) -> tuple[str, int]:
     """Convert `STORAGE:SIZE` to the storage and bytes. The size is in GiB, unless it ends with M or T."""
     storage, _, size = text.partition(":")
     with suppress(ValueError):
-        if storage and (count := parse_size(size)):
-            return storage, count
+        if storage and (size_bytes := parse_size(size)):
+            return storage, size_bytes
     raise ValueError("expected STORAGE:SIZE, such as local:32 for 32 GiB")
 
 
 async def create_guest(
     session: Session, vmid: int | None, node_name: str | None, new: NewGuest, *, reads_files: bool = False
 ) -> Created:
-    """Create a guest and its disks. By default, it gets the next free number and belongs to this node.
+    """Create a guest and its disks. By default, it gets the next free ID and belongs to this node.
 
     reads_files: see `send_settings`.
     """
-    path = new.image
-    if new.demo and path:
+    image = new.image
+    if new.demo and image:
         raise UsageError("--demo and --import cannot be combined")
-    with ExitStack() as opened:
+
+    with ExitStack() as cleanup:
         if new.demo:
-            path = f"{opened.enter_context(tempfile.TemporaryDirectory())}/counter.raw"
-            Path(path).write_bytes(counter.counter_disk())
-        disks = [f"{storage}:{size >> 20}M" for storage, size in new.disks] or ["local:0"] * bool(path)
-        if path:
-            disks[0] += f",import-from={path}"
-        given = {"name": new.name, "memory": new.memory, "cores": new.cores, "onboot": int(new.onboot)}
-        keys = {key: str(value) for key, value in given.items() if value} | ({"kvm": "0"} if new.emulate else {})
-        keys = (_DEMO if new.demo else _DEFAULTS) | keys
-        settings = describe_new(keys, disks, new.cdrom or "", [f"bridge={bridge}" for bridge in new.bridges])
+            folder = cleanup.enter_context(tempfile.TemporaryDirectory())
+            image = f"{folder}/counter.raw"
+            Path(image).write_bytes(counter.counter_disk())
+        settings = _build_settings(new, image)
         return await define_guest(session, vmid, node_name, settings, reads_files=reads_files)
+
+
+def _build_settings(new: NewGuest, image: str | None) -> Mapping[str, str]:
+    """Return the settings of a new guest. image: the path of a disk image to import into its first disk."""
+    disks = [f"{storage}:{size >> 20}M" for storage, size in new.disks]
+    if image:
+        if not disks:
+            disks.append("local:0")
+        disks[0] += f",import-from={image}"
+
+    defaults = _DEMO if new.demo else _DEFAULTS
+    given = {"name": new.name, "memory": new.memory, "cores": new.cores, "onboot": int(new.onboot)}
+    keys = defaults | {key: str(value) for key, value in given.items() if value}
+    if new.emulate:
+        keys["kvm"] = "0"
+
+    interfaces = [f"bridge={bridge}" for bridge in new.bridges]
+    return describe_new(keys, disks, new.cdrom or "", interfaces)
 
 
 async def define_guest(
@@ -108,9 +122,12 @@ async def define_guest(
 ) -> Created:
     """Create a guest with exactly these settings, apart from new UUIDs."""
     node = (await tree.require_node(session.cluster, node_name))["name"]
-    done = await send_settings(session, tree.Guest(vmid or 0, node, 0), "define", settings, reads_files=reads_files)
-    session.report(f"created VM {done['id']} on {node}: {guest_path(node, done['id'])}")
-    return {"id": done["id"], "node": node, "path": guest_path(node, done["id"])}
+    planned = tree.Guest(vmid or 0, node, 0)
+    answer = await send_settings(session, planned, "define", settings, reads_files=reads_files)
+
+    path = guest_path(node, answer["id"])
+    session.report(f"created VM {answer['id']} on {node}: {path}")
+    return {"id": answer["id"], "node": node, "path": path}
 
 
 async def clone_guest(
@@ -119,30 +136,34 @@ async def clone_guest(
     """Clone a guest on its own node, and then migrate the clone if `node` is given."""
     guest = await session.read_guest(vmid)
     await tree.require_node(session.cluster, node)
-    done = await session.ask_owner(guest, "clone", new=new, name=name, full=full, storage=storage)
-    session.report(f"created VM {done['id']} as a {'linked' if done['linked'] else 'full'} clone of VM {vmid}")
-    return await migrate_new_guest(session, done["id"], guest.node, node)
+
+    answer = await session.ask_owner(guest, "clone", new=new, name=name, full=full, storage=storage)
+    kind = "linked" if answer["linked"] else "full"
+    session.report(f"created VM {answer['id']} as a {kind} clone of VM {vmid}")
+    return await migrate_new_guest(session, answer["id"], guest.node, node)
 
 
 async def migrate_new_guest(session: Session, vmid: int, node: str, wanted: str | None) -> Created:
-    """Move a guest that was just created on `node` to the wanted node, if that is another one."""
+    """Migrate a guest that was just created on `node` to the node `wanted`, if that is another node."""
     if wanted not in (None, node):
+        transfer = Transfer(DEFAULT_MAX_PAUSE)
         try:
-            node = (
-                await migrate(session, vmid, wanted or node, Transfer(DEFAULT_MAX_PAUSE), online=False, dry_run=False)
-            )["node"]
+            migrated = await migrate(session, vmid, wanted or node, transfer, online=False, dry_run=False)
         except ClientError as error:
             error.hint = (
                 f"VM {vmid} was created on {node}; to migrate it, run `clusterctl guest migrate {vmid} {wanted}`"
             )
             raise
+        node = migrated["node"]
     return {"id": vmid, "node": node, "path": guest_path(node, vmid)}
 
 
 async def destroy_guest(
     session: Session, vmid: int, confirm: Callable[[tree.Guest], Awaitable[None]] | None
 ) -> Destroyed:
-    """Remove a stopped guest, its disks and their copies. Raises Conflict if its file changes during the confirmation.
+    """Remove a stopped guest, its disks and their replicas.
+
+    Raises Conflict if the guest's file changes during the confirmation.
 
     confirm: raises ClientError unless the user confirms; None if the user has already confirmed.
     """
@@ -150,9 +171,10 @@ async def destroy_guest(
     await session.join_group()  # a user without permission should not be asked
     if confirm is not None:
         await confirm(guest)
-    done = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
+
+    answer = await session.ask(guest.node, "destroy", vmid=guest.vmid, revision=guest.revision)
     await tree.forget_suspension(session.cluster, guest.vmid)
-    for node in done["copies"]:
+    for node in answer["copies"]:
         try:
             await session.ask(node, "remove-copy", vmid=guest.vmid)
         except ClientError as error:
@@ -162,7 +184,7 @@ async def destroy_guest(
 
 
 async def reserve_vmid(cluster: AsyncClient, *, dry_run: bool) -> Reserved:
-    """Reserve the next free guest number."""
+    """Reserve the next free guest ID."""
     if not dry_run:
         await require_own_management(cluster)
     vmid = await vmids.next_vmid(cluster, reserve=not dry_run)

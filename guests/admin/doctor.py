@@ -22,17 +22,23 @@ from guests.qemu.volumes import Volumes
 
 
 def links(facts: NodeFacts) -> Result | None:
-    """Look for directories of storages that are symbolic links. They also keep guests from moving to this node."""
+    """Look for storage directories that are symbolic links. They also keep guests from migrating to this node."""
     if not _read_owners(facts):
         return None
-    found = []
+
+    symlinks = []
     for storage in _read_storages(facts).usable():
+        if storage.kind != "dir":
+            continue
         with suppress(ClientError, OSError):  # `status` reports a storage that is needed, but not allowed
-            found += find_links(Volumes(HostPaths()).check_allowed(storage)) if storage.kind == "dir" else []
-    if not found:
+            location = Volumes(HostPaths()).check_allowed(storage)
+            symlinks += find_links(location)
+    if not symlinks:
         return None
-    link, target = shlex.quote(str(found[0])), shlex.quote(str(found[0].resolve()))
-    text = f"a VM whose volume is behind a symbolic link cannot start here or migrate here: {join_first(found)}"
+
+    link = shlex.quote(str(symlinks[0]))
+    target = shlex.quote(str(symlinks[0].resolve()))
+    text = f"a VM whose volume is behind a symbolic link cannot start here or migrate here: {join_first(symlinks)}"
     advice = (
         "Check the target, and use a bind mount, also in /etc/fstab: "
         f"rm {link} && mkdir {link} && mount --bind {target} {link}"
@@ -42,23 +48,29 @@ def links(facts: NodeFacts) -> Result | None:
 
 def volumes(facts: NodeFacts) -> Result | None:
     """Look for files of this node's guests that would be refused at their next start."""
-    here, refused = Volumes(HostPaths()), {}
+    host_volumes = Volumes(HostPaths())
+    refusals = {}
     for vmid, volume in _list_files(facts):
         with suppress(ClientError, OSError):  # `links` and `status` report what concerns the whole storage
-            if here.exists(volume) and (reason := _find_refusal(here, volume)):
-                refused[vmid] = reason
-    if not refused:
+            if not host_volumes.exists(volume):
+                continue
+            if reason := _find_refusal(host_volumes, volume):
+                refusals[vmid] = reason
+    if not refusals:
         return None
-    text = f"{label_list('VM', list(refused))} cannot start: {next(iter(refused.values()))}"
+
+    first_reason = next(iter(refusals.values()))
+    text = f"{label_list('VM', list(refusals))} cannot start: {first_reason}"
     return problem(printable(text), "While the VM is off, replace that file with a complete copy of the disk")
 
 
 CHECKS = (("storage links", links), ("volumes", volumes))
 
 
-def _find_refusal(here: Volumes, volume: Volume) -> str:
+def _find_refusal(host_volumes: Volumes, volume: Volume) -> str:
+    """Return why a VM would not be allowed to open a volume, or ""."""
     try:
-        with here.pin(volume):
+        with host_volumes.pin(volume):
             return ""
     except ConfigRefused as error:
         return error.message
@@ -68,20 +80,28 @@ def _find_refusal(here: Volumes, volume: Volume) -> str:
 
 def _list_files(facts: NodeFacts) -> Iterator[tuple[int, Volume]]:
     """Yield this node's guests with each of their volumes that is a file."""
-    if not (owners := _read_owners(facts)) or facts.status is None:
+    owners = _read_owners(facts)
+    if not owners or facts.status is None:
         return
-    me, storages = facts.status["node"]["name"], _read_storages(facts)
-    for vmid in sorted(vmid for vmid, node in owners.items() if node == me):
+
+    this_node = facts.status["node"]["name"]
+    storages = _read_storages(facts)
+    for vmid, owner in sorted(owners.items()):
+        if owner != this_node:
+            continue
         with suppress(ConfigRefused):  # it could not run with any version
-            found = storages.volumes(parse_machine(vmid, _read(facts, guest_path(me, vmid))).disks)
-            yield from ((vmid, volume) for volume in found.values() if volume.storage.kind == "dir")
+            machine = parse_machine(vmid, _read(facts, guest_path(this_node, vmid)))
+            for volume in storages.volumes(machine.disks).values():
+                if volume.storage.kind == "dir":
+                    yield vmid, volume
 
 
 def _read_owners(facts: NodeFacts) -> dict[int, str]:
-    """Return the node of each guest; nothing unless clusterd could run guests on this host."""
-    applies = facts.status is not None and facts.is_host and not proxmox.is_installed()
-    found = facts.query("special", ".vmlist") if applies else None
-    return parse_owners(found["text"]) if found else {}
+    """Return the node of each guest. The result is empty if clusterd cannot run guests on this host."""
+    if facts.status is None or not facts.is_host or proxmox.is_installed():
+        return {}
+    answer = facts.query("special", ".vmlist")
+    return parse_owners(answer["text"]) if answer else {}
 
 
 def _read_storages(facts: NodeFacts) -> Storages:
@@ -90,5 +110,8 @@ def _read_storages(facts: NodeFacts) -> Storages:
 
 
 def _read(facts: NodeFacts, path: str) -> str:
-    found = facts.query("files", [path])
-    return b"".join(file["data"] for file in found["files"]).decode(errors="replace") if found else ""
+    """Return the text of a file in the tree, or "" if it cannot be read."""
+    answer = facts.query("files", [path])
+    if not answer:
+        return ""
+    return b"".join(file["data"] for file in answer["files"]).decode(errors="replace")

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from functools import partial
 from typing import Any, NamedTuple, TypedDict, cast
 
-from clusterd.client import ClientError, Conflict, Failed
+from clusterd.client import AsyncClient, ClientError, Conflict, Failed
 from clusterd.paths import DATACENTER
 from guests.admin.migration import MigrationAnswer, Transfer, describe_migration
 from guests.admin.session import Session
 from guests.cluster import tree
-from guests.cluster.overview import GuestRow, read_overview
+from guests.cluster.overview import GuestRow, Overview, read_overview
 from guests.config.affinity import Rules
 from guests.config.options import read_workers
+
+_UNLIMITED_MEMORY = 1 << 40  # MiB
 
 
 class DrainedGuest(TypedDict):
@@ -34,9 +35,9 @@ class Drained(TypedDict):
 
 
 async def drain_node(session: Session, node: str, target: str | None, transfer: Transfer, *, dry_run: bool) -> Drained:
-    """Move all guests away from `node`, starting with the one that has the most memory.
+    """Migrate all guests away from `node`, starting with the one that has the most memory.
 
-    The result has an `error` for each guest that could not be moved.
+    The result has an `error` for each guest that could not be migrated.
 
     target: the node that receives all guests, or None to choose the best node for each guest.
     """
@@ -45,44 +46,73 @@ async def drain_node(session: Session, node: str, target: str | None, transfer: 
     await session.join_group()
     await tree.catch_up(cluster)
     overview = await read_overview(cluster)
-    rows = sorted((row for row in overview.guests if row["node"] == source), key=lambda row: -(row["memory_mib"] or 0))
-    closed = {source, *await tree.read_closed(cluster)}
-    free = {name: report.memory for name, report in overview.reports.items() if name not in closed}
-    if target:
-        free = {(await tree.require_node(cluster, target))["name"]: free.get(target, 1 << 40)}  # it gives the reason
-    needs = {row["id"]: 0 if row["state"] == "stopped" else row["memory_mib"] or 0 for row in rows}
-    owners = {row["id"]: row["node"] for row in overview.guests if row["node"] != source}
-    capacity = _Capacity(free, needs, owners, await tree.read_rules(cluster))
-    workers = asyncio.Semaphore(read_workers((await tree.read_file(cluster, DATACENTER)).text))
+    rows = [row for row in overview.guests if row["node"] == source]
+    rows.sort(key=lambda row: -(row["memory_mib"] or 0))
 
-    turns = defaultdict[int, asyncio.Lock](asyncio.Lock)  # guests that belong together follow the first one
+    capacity = _Capacity(
+        free=await _read_free_memory(cluster, overview, source, target),
+        needs={row["id"]: _needed_memory(row) for row in rows},
+        owners={row["id"]: row["node"] for row in overview.guests if row["node"] != source},
+        rules=await tree.read_rules(cluster),
+    )
+    datacenter = await tree.read_file(cluster, DATACENTER)
+    workers = asyncio.Semaphore(read_workers(datacenter.text))
+    group_locks = defaultdict[int, asyncio.Lock](asyncio.Lock)
 
-    async def move(row: GuestRow) -> DrainedGuest:
-        async with turns[min([row["id"], *capacity.rules.partners(row["id"], "together")])], workers:
+    async def migrate_in_turn(row: GuestRow) -> DrainedGuest:
+        vmid = row["id"]
+        options = {**transfer._asdict(), "online": True, "dry_run": dry_run}
+
+        # Guests that belong together migrate one at a time, so that the others can follow the first.
+        group = [vmid, *capacity.rules.partners(vmid, "together")]
+        async with group_locks[min(group)], workers:
             try:
-                moved = await _migrate_away(
-                    session, row, capacity, {**transfer._asdict(), "online": True, "dry_run": dry_run}
-                )
+                answer = await _migrate_away(session, row, capacity, options)
             except ClientError as error:
-                session.report.warn(f"VM {row['id']}: {error.message}")
-                return {"id": row["id"], "node": None, "error": error.as_dict()}
-        session.report(describe_migration(row["id"], moved, dry_run))
-        return {"id": row["id"], "node": moved["node"], "error": None}
+                session.report.warn(f"VM {vmid}: {error.message}")
+                return {"id": vmid, "node": None, "error": error.as_dict()}
+        session.report(describe_migration(vmid, answer, dry_run))
+        return {"id": vmid, "node": answer["node"], "error": None}
 
+    # Templates go last, because they cannot leave their linked clones behind.
     results: list[DrainedGuest] = []
-    for templates in (False, True):  # they cannot leave their linked clones behind
-        results += await asyncio.gather(*(move(row) for row in rows if row["template"] == templates))
+    results += await asyncio.gather(*(migrate_in_turn(row) for row in rows if not row["template"]))
+    results += await asyncio.gather(*(migrate_in_turn(row) for row in rows if row["template"]))
     results.sort(key=lambda result: result["id"])
+
     if not any(result["error"] for result in results):
-        session.report(f"{source} {'can be drained' if dry_run and rows else 'has no guests'}")
+        outcome = "can be drained" if dry_run and rows else "has no guests"
+        session.report(f"{source} {outcome}")
     return {"node": source, "dry_run": dry_run, "guests": results}
 
 
+async def _read_free_memory(
+    cluster: AsyncClient, overview: Overview, source: str, target: str | None
+) -> dict[str, int]:
+    """Return node name -> free memory in MiB, for the nodes to which the guests of `source` may migrate."""
+    closed = await tree.read_closed(cluster)
+    excluded = {source, *closed}
+    free = {name: report.memory for name, report in overview.reports.items() if name not in excluded}
+    if not target:
+        return free
+
+    # A target that cannot receive guests is tried anyway, because the refused migration gives the reason.
+    target_node = await tree.require_node(cluster, target)
+    return {target_node["name"]: free.get(target, _UNLIMITED_MEMORY)}
+
+
+def _needed_memory(row: GuestRow) -> int:
+    """Return the MiB that a guest needs on its new node."""
+    if row["state"] == "stopped":
+        return 0
+    return row["memory_mib"] or 0
+
+
 class _Capacity(NamedTuple):
-    """The state of a drain, including the moves that are in progress.
+    """The state of a drain, including the migrations that are in progress.
 
     free:   node name -> free memory in MiB, for the nodes that may receive guests.
-    needs:  guest number -> MiB, for the guests to move.
+    needs:  guest ID -> MiB, for the guests to migrate.
     owners: the node of each guest that is not on the drained node.
     """
 
@@ -91,50 +121,89 @@ class _Capacity(NamedTuple):
     owners: dict[int, str]
     rules: Rules
 
+    def reserve(self, vmid: int, node: str) -> None:
+        """Count a guest as being on `node`, so that concurrent migrations take it into account."""
+        self.free[node] -= self.needs[vmid]
+        self.owners[vmid] = node
+
+    def release(self, vmid: int, node: str) -> None:
+        """Undo `reserve`."""
+        self.free[node] += self.needs[vmid]
+        del self.owners[vmid]
+
     def list_following(self, vmid: int) -> list[int]:
         """Return the guests that belong together with a guest, and are still on the drained node."""
-        return [one for one in self.rules.partners(vmid, "together") if one in self.needs and one not in self.owners]
+        partners = self.rules.partners(vmid, "together")
+        return [partner for partner in partners if partner in self.needs and partner not in self.owners]
 
     def find_obstacle(self, vmid: int, node: str) -> str:
         """Return why a guest, with those that must follow it, does not belong on a node, or ""."""
-        group = vmid, *self.list_following(vmid)
-        if (needed := sum(self.needs[one] for one in group)) > max(0, self.free[node]):
-            return f"{needed} MiB of memory are needed, and {node} has {max(0, self.free[node])} MiB left"
-        return next((text for one in group for _, text in self.rules.objections(one, node, self.owners)), "")
+        group = [vmid, *self.list_following(vmid)]
+        needed = sum(self.needs[member] for member in group)
+        available = max(0, self.free[node])
+        if needed > available:
+            return f"{needed} MiB of memory are needed, and {node} has {available} MiB left"
+
+        for member in group:
+            for _, objection in self.rules.objections(member, node, self.owners):
+                return objection
+        return ""
 
 
 async def _migrate_away(
     session: Session, row: GuestRow, capacity: _Capacity, options: dict[str, Any]
 ) -> MigrationAnswer:
-    """Move a guest to the best node that can run it, and record that in `room`."""
-    vmid, free, replica_nodes = row["id"], capacity.free, {replica["node"] for replica in row["replicas"]}
+    """Migrate a guest to the best node that can run it, and record that in `capacity`.
+
+    If every node refuses the guest, the last refusal is raised.
+    """
+    vmid = row["id"]
+    source = row["node"]
+
+    # Prefer the nodes that have a replica, and then those with the most free memory.
+    replica_nodes = {replica["node"] for replica in row["replicas"]}
+    targets = sorted(capacity.free, key=lambda name: (name not in replica_nodes, -capacity.free[name], name))
+
     refusal: ClientError = Failed("every other node is in maintenance or offline, or does not run clusterd-guests")
-    for node in sorted(free, key=lambda name: (name not in replica_nodes, -free[name], name)):
+    for target in targets:
         session.check_aborted()
-        if obstacle := capacity.find_obstacle(vmid, node):
-            refusal = Conflict(
-                obstacle, f"free some memory, or choose the node with `clusterctl guest migrate {vmid} NODE --online`"
-            )
+        if obstacle := capacity.find_obstacle(vmid, target):
+            hint = f"free some memory, or choose the node with `clusterctl guest migrate {vmid} NODE --online`"
+            refusal = Conflict(obstacle, hint)
             continue
-        free[node], capacity.owners[vmid] = free[node] - capacity.needs[vmid], node
-        arguments: dict[str, Any] = {"vmid": vmid, "node": node, "quiet": True}
+
+        # Only a failed dry run leads to the next node. An error of the migration itself is raised.
+        capacity.reserve(vmid, target)
+        dry_run_options = {**options, "dry_run": True}
         try:
-            check = partial(session.ask, row["node"], "migrate", **arguments, wishes={**options, "dry_run": True})
-            checked = await check()
-            for other in capacity.list_following(vmid):
-                try:
-                    await check(vmid=other)
-                except ClientError as error:
-                    error.message = f"it must stay together with VM {other}, which cannot migrate: {error.message}"
-                    raise
+            dry_run_answer = await _ask_to_migrate(session, vmid, source, target, dry_run_options)
+            for partner in capacity.list_following(vmid):
+                await _check_partner(session, partner, source, target, dry_run_options)
         except ClientError as error:
-            free[node] += capacity.needs[vmid]
-            del capacity.owners[vmid]
+            capacity.release(vmid, target)
             refusal = error
             continue
+
         session.check_aborted()
-        moved = (
-            checked if options["dry_run"] else await session.ask(row["node"], "migrate", **arguments, wishes=options)
-        )
-        return cast(MigrationAnswer, moved)
+        if options["dry_run"]:
+            return dry_run_answer
+        return await _ask_to_migrate(session, vmid, source, target, options)
     raise refusal
+
+
+async def _check_partner(
+    session: Session, partner: int, source: str, target: str, dry_run_options: dict[str, Any]
+) -> None:
+    """Raise ClientError if a guest that must stay together with the migrating guest could not follow it."""
+    try:
+        await _ask_to_migrate(session, partner, source, target, dry_run_options)
+    except ClientError as error:
+        error.message = f"it must stay together with VM {partner}, which cannot migrate: {error.message}"
+        raise
+
+
+async def _ask_to_migrate(
+    session: Session, vmid: int, source: str, target: str, options: dict[str, Any]
+) -> MigrationAnswer:
+    answer = await session.ask(source, "migrate", vmid=vmid, node=target, quiet=True, wishes=options)
+    return cast(MigrationAnswer, answer)

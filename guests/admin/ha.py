@@ -14,7 +14,7 @@ from guests.config.storage import Storages
 
 
 class HaAdded(TypedDict):
-    """The protection of a guest.
+    """A guest that was added to HA or, after a dry run, can be added.
 
     grace_period_s:  the seconds that it survives without quorum.
     restart_after_s: the seconds from the failure of its node until its restart.
@@ -31,7 +31,7 @@ class HaAdded(TypedDict):
 
 
 class HaRemoved(TypedDict):
-    """A guest without protection. changed: it was protected before."""
+    """A guest without HA. changed: it was an HA guest before."""
 
     id: int
     changed: bool
@@ -40,23 +40,26 @@ class HaRemoved(TypedDict):
 async def add_to_ha(session: Session, guest: Guest, grace_period: int, *, dry_run: bool) -> HaAdded:
     """Let other nodes restart a guest if its node fails.
 
-    patience: seconds without quorum after which the guest's node kills the guest.
+    grace_period: the seconds without quorum after which the guest's node fences the guest.
     """
     if await _has_only_replicas(session, guest):
         session.report.warn(
             f"VM {guest.vmid} has local disks, and other nodes have only a replica: "
             f"if {guest.node} fails, the VM is not restarted automatically"
         )
-    done = await session.ask_owner(guest, "protect", patience=grace_period, dry_run=dry_run)
+
+    answer = await session.ask_owner(guest, "protect", patience=grace_period, dry_run=dry_run)
     if not dry_run:
         await tree.forget_suspension(session.cluster, guest.vmid)
-    session.report(f"VM {guest.vmid} {'can be added to HA' if dry_run else 'is an HA guest'}")
+
+    outcome = "can be added to HA" if dry_run else "is an HA guest"
+    session.report(f"VM {guest.vmid} {outcome}")
     return {
         "id": guest.vmid,
-        "grace_period_s": done["patience_s"],
-        "restart_after_s": done["restart_after_s"],
-        "nodes": done["nodes"],
-        "automatic": not done["asks"],
+        "grace_period_s": answer["patience_s"],
+        "restart_after_s": answer["restart_after_s"],
+        "nodes": answer["nodes"],
+        "automatic": not answer["asks"],
         "dry_run": dry_run,
     }
 
@@ -65,21 +68,28 @@ async def _has_only_replicas(session: Session, guest: Guest) -> bool:
     """Return True if a guest has local disks that are replicated."""
     if not await tree.read_replica_nodes(session.cluster, guest.vmid):
         return False
-    storages = Storages((await tree.read_file(session.cluster, STORAGES)).text, guest.node)
+
+    storage_file = await tree.read_file(session.cluster, STORAGES)
+    storages = Storages(storage_file.text, guest.node)
     try:
-        return bool(storages.local_volumes(parse_machine(guest.vmid, guest.text).disks))
+        machine = parse_machine(guest.vmid, guest.text)
+        return bool(storages.local_volumes(machine.disks))
     except ConfigRefused:  # the guest's node refuses the request, and gives the reason
         return False
 
 
 async def remove_from_ha(session: Session, vmid: int) -> HaRemoved:
-    """Stop other nodes from restarting a guest. Its node must be online, unless version 0.4.0 has suspended it."""
+    """Stop other nodes from restarting a guest.
+
+    The guest's node must be online, unless version 0.4.0 has suspended HA for the guest.
+    """
     guest = await session.read_guest(vmid)
     was_suspended = await tree.forget_suspension(session.cluster, vmid)
     if was_suspended and await tree.read_ha_settings(session.cluster, vmid) is None:
         session.report(f"VM {vmid} stays without HA")
         return {"id": vmid, "changed": False}
-    done = await session.ask_owner(guest, "unprotect")
-    outcome = "is no longer an HA guest" if done["changed"] else "was not an HA guest; nothing was changed"
+
+    answer = await session.ask_owner(guest, "unprotect")
+    outcome = "is no longer an HA guest" if answer["changed"] else "was not an HA guest; nothing was changed"
     session.report(f"VM {vmid} {outcome}")
-    return cast(HaRemoved, {"id": vmid, **done})
+    return cast(HaRemoved, {"id": vmid, **answer})

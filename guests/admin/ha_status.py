@@ -67,7 +67,8 @@ class _Cluster(NamedTuple):
 
 async def read_ha_status(client: AsyncClient) -> HaStatus:
     """Return the state of HA and of each HA guest, from the nodes' latest reports. Needs no quorum."""
-    pause = parse_pause((await tree.read_file(client, MAINTENANCE_WINDOW)).text)
+    pause_file = await tree.read_file(client, MAINTENANCE_WINDOW)
+    pause = parse_pause(pause_file.text)
     cluster = _Cluster(
         status=await client.status(),
         candidates=await read_candidates(client),
@@ -75,8 +76,10 @@ async def read_ha_status(client: AsyncClient) -> HaStatus:
         storage_file=(await tree.read_file(client, STORAGES)).text,
         is_paused=pause.seconds > 0,
     )
+
     settings = await tree.read_ha_guests(client)
-    rows = {row["id"]: row for row in (await read_overview(client)).guests if row["id"] in settings}
+    overview = await read_overview(client)
+    rows = {row["id"]: row for row in overview.guests if row["id"] in settings}
     owners = {vmid: row["node"] for vmid, row in rows.items()}
 
     guests: list[HaGuest] = [
@@ -95,6 +98,7 @@ async def read_ha_status(client: AsyncClient) -> HaStatus:
 
 
 def _predict(cluster: _Cluster, guest: Guest, settings: HaSettings) -> Failover:
+    """Return what would happen to an HA guest if its node failed now."""
     storages = Storages(cluster.storage_file, guest.node)
     try:
         machine = parse_machine(guest.vmid, guest.text)
@@ -112,19 +116,20 @@ def _predict(cluster: _Cluster, guest: Guest, settings: HaSettings) -> Failover:
     nodes = [name for name in obstacles if name not in refusals]
 
     # These causes apply to all nodes.
-    if causes := [*_find_quorum_causes(cluster.status, guest.node), *find_cached_disks(machine, volumes)]:
+    causes = [*_find_quorum_causes(cluster.status, guest.node), *find_cached_disks(machine, volumes)]
+    if causes:
         return _impossible(causes[0], refusals)
     if local_disks and not obstacles:
         return _impossible(f"{local_disks[0]} is neither on shared storage nor replicated", refusals)
     if not nodes:
         return _impossible("no other node can run it", refusals)
 
-    found: Failover = {"failover": "automatic", "failover_nodes": nodes, "reason": None, "cannot_run_on": refusals}
+    outlook: Failover = {"failover": "automatic", "failover_nodes": nodes, "reason": None, "cannot_run_on": refusals}
     if reason := _find_manual_cause(cluster, guest, settings, bool(local_disks)):
-        found |= {"failover": "manual", "reason": reason}
+        outlook |= {"failover": "manual", "reason": reason}
     elif cluster.is_paused:
-        found |= {"failover": "paused", "reason": "HA is paused"}
-    return found
+        outlook |= {"failover": "paused", "reason": "HA is paused"}
+    return outlook
 
 
 def _impossible(reason: str, refusals: dict[str, str]) -> Failover:

@@ -59,29 +59,32 @@ class Unchanged(TypedDict):
 async def migrate(
     session: Session, vmid: int, node: str, transfer: Transfer, *, online: bool, dry_run: bool
 ) -> Migrated | Unchanged:
-    """Move a guest and its local disks to `node`.
+    """Migrate a guest and its local disks to `node`.
 
-    online: True to move the guest even if it is running.
+    online: True to allow a live migration if the guest is running.
     """
     guest = await session.read_guest(vmid)
     if guest.node == node:
         return await report_no_change(session, guest)
+
     options = {**transfer._asdict(), "online": online, "dry_run": dry_run}
-    moved = cast(MigrationAnswer, await session.ask_owner(guest, "migrate", node=node, wishes=options))
-    if moved["online"] and moved["type"] == "insecure":
+    answer = cast(MigrationAnswer, await session.ask_owner(guest, "migrate", node=node, wishes=options))
+    if answer["online"] and answer["type"] == "insecure":
         session.report.warn("the migration is not encrypted: anyone on that network can read the VM's memory")
-    session.report(describe_migration(vmid, moved, dry_run))
-    for _, text in (await tree.read_rules(session.cluster)).objections(
-        vmid, node, await tree.read_owners(session.cluster)
-    ):
-        session.report.warn(text)
-    return {"id": vmid, **moved, "dry_run": dry_run, "changed": not dry_run}
+    session.report(describe_migration(vmid, answer, dry_run))
+
+    # The user has chosen the node, so a broken `together` or `apart` rule is only a warning.
+    rules = await tree.read_rules(session.cluster)
+    owners = await tree.read_owners(session.cluster)
+    for _, objection in rules.objections(vmid, node, owners):
+        session.report.warn(objection)
+    return {"id": vmid, **answer, "dry_run": dry_run, "changed": not dry_run}
 
 
 async def report_no_change(session: Session, guest: Guest) -> Unchanged:
     """Report that a guest is already on the target node.
 
-    Raises NoQuorum if this node has no quorum, because the guest may then have moved without this node noticing.
+    Raises NoQuorum if this node has no quorum, because the guest may then have migrated without this node noticing.
     """
     await tree.catch_up(session.cluster)
     session.report(f"VM {guest.vmid} is already on {guest.node}; nothing was changed")
@@ -89,10 +92,14 @@ async def report_no_change(session: Session, guest: Guest) -> Unchanged:
 
 
 def describe_migration(vmid: int, moved: MigrationAnswer, dry_run: bool) -> str:
+    """Return the sentence that reports a migration or, after a dry run, what it would copy."""
     if dry_run:
-        parts = [*moved["disks"], *(["its memory"] if moved["online"] else [])]
+        parts = list(moved["disks"])
+        if moved["online"]:
+            parts.append("its memory")
         copied = f", copying {' and '.join(parts)} to {moved['address']}" if parts else ""
         return f"VM {vmid} can migrate from {moved['from']} to {moved['node']}{copied}"
+
     if moved["pause_s"] is None:
         return f"VM {vmid} is now on {moved['node']}"
     return f"VM {vmid} is now running on {moved['node']}; it was paused for {moved['pause_s'] * 1000:.0f} ms"

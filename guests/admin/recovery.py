@@ -18,20 +18,20 @@ from guests.cluster.tree import Guest
 
 
 class RecoveryRisks(NamedTuple):
-    """The risks that the user must accept before a guest is taken from a node that is off.
+    """The risks that the user must accept before a guest is recovered from a node that is off.
 
-    fenced:    True if the guest is protected and its old node has had enough time to kill it.
-    copy_time: Unix time of the copy that will replace the guest's local disks; None if all disks are shared.
-    protected: True if the guest will start automatically on its new node.
+    fenced:       True if it is an HA guest, and its old node has had enough time to fence it.
+    replica_time: the Unix time of the replica that will replace the guest's local disks; None if all disks are shared.
+    is_ha_guest:  True if the guest will start automatically on its new node.
     """
 
     fenced: bool
     replica_time: float | None
-    protected: bool
+    is_ha_guest: bool
 
 
 class Recovered(Origin):
-    """A takeover that is complete or, after a dry run, possible. replica_time: see Takeover."""
+    """A recovery that is complete or, after a dry run, possible. replica_time: see RecoveryRisks."""
 
     id: int
     node: str
@@ -51,62 +51,78 @@ async def recover(
 ) -> Recovered | Unchanged:
     """Reassign a guest from the offline node `source` to another node.
 
-    target:  the new owner, or None to choose the node with the newest copy of the guest's disks.
+    target:  the new owner, or None to choose the node with the newest replica of the guest's disks.
     confirm: called after the checks have passed. It must raise ClientError unless the user accepts the risks.
     """
     guest = await session.read_guest(vmid)
     if guest.node != source and target in (None, guest.node):
         await tree.require_node(session.cluster, source)
         return await report_no_change(session, guest)
-    target = target or await _choose_target(session, guest)
+
+    if not target:
+        target = await _choose_target(session, guest)
     if source == target:
         raise UsageError(f"{source} cannot recover a VM from itself", "run this command on another node")
-    found = await session.ask(target, "take", vmid=vmid, node=source, confirmed=None)
-    _report_findings(session.report, source, target, found)
+
+    # The first request only checks. The second repeats the findings that the user has accepted.
+    findings = await session.ask(target, "take", vmid=vmid, node=source, confirmed=None)
+    _report_findings(session.report, source, target, findings)
     if not dry_run:
-        await confirm(RecoveryRisks(found["fenced"], found["copy_time"], found["protected"]))
-        await session.ask(target, "take", vmid=vmid, node=source, confirmed=found["confirm"])
+        risks = RecoveryRisks(
+            fenced=findings["fenced"], replica_time=findings["copy_time"], is_ha_guest=findings["protected"]
+        )
+        await confirm(risks)
+        await session.ask(target, "take", vmid=vmid, node=source, confirmed=findings["confirm"])
+
     session.report(f"VM {vmid} can be recovered on {target}" if dry_run else f"VM {vmid} now belongs to {target}")
     return {
         "id": vmid,
         "from": source,
         "node": target,
-        "replica_time": found["copy_time"],
+        "replica_time": findings["copy_time"],
         "changed": not dry_run,
         "dry_run": dry_run,
     }
 
 
 async def _choose_target(session: Session, guest: Guest) -> str:
-    """Choose the node that takes over a guest, from the nodes that can run it.
-
-    The node with the newest copy of the guest's disks is chosen. This node wins a tie.
-    """
-    me, reports = (await tree.require_node(session.cluster))["name"], await read_reports(session.cluster)
-    able = await read_recovery_nodes(session.cluster, guest) or list(reports)
-    replicas = {name: reports[name].replicas.get(guest.vmid, 0) for name in able if name in reports}
+    """Choose the node that recovers a guest, from the nodes that can run it."""
+    this_node = (await tree.require_node(session.cluster))["name"]
+    reports = await read_reports(session.cluster)
+    candidates = await read_recovery_nodes(session.cluster, guest)
+    if not candidates:
+        candidates = list(reports)
+    replica_times = {name: reports[name].replicas.get(guest.vmid, 0) for name in candidates if name in reports}
     closed = await tree.read_closed(session.cluster)
-    return max(replicas, key=lambda name: (name not in closed, replicas[name], name == me), default=me)
+
+    # Prefer a node that is neither in maintenance nor asleep, then the newest replica, and then this node.
+    def rank(name: str) -> tuple[bool, float, bool]:
+        return name not in closed, replica_times[name], name == this_node
+
+    return max(replica_times, key=rank, default=this_node)
 
 
-def _report_findings(report: Report, source: str, target: str, found: dict[str, Any]) -> None:
+def _report_findings(report: Report, source: str, target: str, findings: dict[str, Any]) -> None:
+    """Report what the target node has checked, and warn of the risks that remain."""
     report(f"the cluster is quorate, and {source} is not a member")
     report(f"{target} has the hardware, bridges and storages that the VM needs")
-    if then := found["copy_time"]:
-        made, age = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(then)), format_age(time.time() - then)
-        report.warn(f"the replica on {target} is from {made}, {age} old: all later changes will be lost")
-    if found["fenced"]:
+    if replica_time := findings["copy_time"]:
+        date = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(replica_time))
+        age = format_age(time.time() - replica_time)
+        report.warn(f"the replica on {target} is from {date}, {age} old: all later changes will be lost")
+
+    if findings["fenced"]:
         report(f"the VM is an HA guest, so {source} has fenced it by now")
         return
+
     until = "until it is stopped"
-    if seconds := found.get("longest_run_s"):
+    if seconds := findings.get("longest_run_s"):
         until = f"for up to {seconds:.0f} s after it lost quorum"
     report.warn(f"if {source} has only lost its network, the VM keeps running there {until}")
-    if found["unlocked"]:
-        report.warn(
-            f"{', '.join(found['unlocked'])}: block devices are not locked: if the VM runs twice, its data is corrupted"
-        )
-    if found["locked"]:
-        report.warn(
-            f"{', '.join(found['locked'])}: QEMU's file lock prevents a second start, if the file system shares locks"
-        )
+
+    if findings["unlocked"]:
+        unlocked = ", ".join(findings["unlocked"])
+        report.warn(f"{unlocked}: block devices are not locked: if the VM runs twice, its data is corrupted")
+    if findings["locked"]:
+        locked = ", ".join(findings["locked"])
+        report.warn(f"{locked}: QEMU's file lock prevents a second start, if the file system shares locks")

@@ -19,7 +19,7 @@ from guests.cluster.tree import Guest
 PROGRESS_TIMEOUT = 300.0
 """Seconds to wait for an operation that reports nothing, for example because a storage hangs or quorum is lost."""
 LOG_EVERY = 5
-"""Where a line of progress cannot replace the previous one, as in a file or on a page, only every fifth is shown."""
+"""Show only every fifth line of progress where a line cannot replace the previous one, as in a file or on a page."""
 
 
 class ProgressReport(Report, Protocol):
@@ -36,7 +36,8 @@ class Session:
     """A workflow's connection to the cluster. Call `leave_group` when the workflow has ended."""
 
     def __init__(self, cluster: AsyncClient, report: ProgressReport) -> None:
-        self.cluster, self.report = cluster, report
+        self.cluster = cluster
+        self.report = report
         self.aborted = False
         self._membership = AsyncExitStack()
         self._exchange: Exchange | None = None
@@ -59,7 +60,8 @@ class Session:
         Raises Denied if the user may not change the cluster. Raises Conflict if Proxmox VE manages the guests.
         """
         if self._exchange is None:
-            (await self.cluster.connect()).check_change({})
+            connection = await self.cluster.connect()
+            connection.check_change({})
             await require_own_management(self.cluster)
             self._exchange = await self._membership.enter_async_context(open_exchange(self.cluster))
         return self._exchange
@@ -87,24 +89,29 @@ class Session:
         quiet: True to report only warnings, and no steps or progress.
         fill:  writes to a new volume if the operation asks for that. It may block.
         """
-        exchange, node = await self.join_group(), await tree.require_node(self.cluster, name)
+        exchange = await self.join_group()
+        node = await tree.require_node(self.cluster, name)
         timeout = PROGRESS_TIMEOUT + (arguments.get("timeout") or 0)
         reporters: dict[str, Callable[[str], None]] = {"warning": self.report.warn}
         if not quiet:
             reporters |= {"step": self.report, "progress": self.report.on_progress}
+
         async with exchange.call(node, operation, describe_user(), **arguments) as call:
             self._calls.add(call)
             self.report.on_operations(len(self._calls))
             try:
-                while (message := await _receive(call, operation, timeout)).kind != "done":
+                while True:
+                    message = await _receive(call, operation, timeout)
+                    if message.kind == "done":
+                        return message.fields
                     if message.kind in reporters:
-                        reporters[message.kind](str(message.fields.get("text", "")))
+                        text = str(message.fields.get("text", ""))
+                        reporters[message.kind](text)
                     elif message.kind == "fill" and fill is not None:
                         self.report.on_operations(0)  # so that Ctrl-C interrupts it
                         fill(message.fields)
                         self.report.on_operations(len(self._calls))
                         await call.send("filled")
-                return message.fields
             finally:
                 self._calls.discard(call)
                 self.report.on_operations(len(self._calls))
@@ -117,15 +124,23 @@ class Session:
         except ClientError as error:
             if node["online"]:
                 raise
-            if not (verdict := await self.cluster.quorum())["quorate"]:
+            verdict = await self.cluster.quorum()
+            if not verdict["quorate"]:
                 raise NoQuorum(f"{error.message}, and this node has no quorum: {verdict['reason']}") from None
-            error.hint = f"bring {guest.node} back: no other node has the disks of VM {guest.vmid}"
-            if recovery_nodes := await read_recovery_nodes(self.cluster, guest):
-                command = f"clusterctl guest recover {guest.vmid} --from {guest.node} --to {recovery_nodes[0]}"
-                error.hint = f"if {guest.node} is powered off and will not return soon, run `{command}`"
-            elif repair := await read_repair(self.cluster, guest):
-                error.hint = f"bring {guest.node} back, or {repair}"
+            error.hint = await self._suggest_recovery(guest)
             raise
+
+    async def _suggest_recovery(self, guest: Guest) -> str:
+        """Return the hint for a guest whose node is offline."""
+        recovery_nodes = await read_recovery_nodes(self.cluster, guest)
+        if recovery_nodes:
+            command = f"clusterctl guest recover {guest.vmid} --from {guest.node} --to {recovery_nodes[0]}"
+            return f"if {guest.node} is powered off and will not return soon, run `{command}`"
+
+        repair = await read_repair(self.cluster, guest)
+        if repair:
+            return f"bring {guest.node} back, or {repair}"
+        return f"bring {guest.node} back: no other node has the disks of VM {guest.vmid}"
 
     def abort(self) -> None:
         """Ask the nodes to abort the running operations. Pending calls to `ask` still wait for their results."""
@@ -133,6 +148,7 @@ class Session:
         self._cancelling = asyncio.gather(*(call.send("cancel") for call in self._calls))
 
     def check_aborted(self) -> None:
+        """Raise Failed if `abort` has been called."""
         if self.aborted:
             raise Failed("aborted on request")
 

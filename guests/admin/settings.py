@@ -23,6 +23,8 @@ from guests.qemu.programs import find_program
 Settings = Mapping[str, str | None]
 """Key -> its new value, or None to remove it. See `change` in guests/service/lifecycle/settings.py."""
 _FILE_SOURCE = re.compile(r"(?:^|,)import-from=(?![A-Za-z][\w.-]*:)([^,]+)")
+"""Finds the path in an `import-from` that names a file, and not a volume."""
+_PASSWORD_HASH = re.compile(r"\$\w+\$.+\$")
 
 
 class Changed(TypedDict):
@@ -50,19 +52,20 @@ class Resized(TypedDict):
 async def change(session: Session, vmid: int, settings: Settings, *, reads_files: bool = False) -> Changed:
     """Check settings, and write them to a guest's file. See `send_settings`."""
     guest = await session.read_guest(vmid)
-    done = await send_settings(session, guest, "set", settings, reads_files=reads_files)
-    keys: dict[str, str | None] = {
-        key: "*" if key == "cipassword" and one else one for key, one in done["keys"].items()
-    }
+    answer = await send_settings(session, guest, "set", settings, reads_files=reads_files)
+
+    keys: dict[str, str | None] = dict(answer["keys"])
+    if keys.get("cipassword"):
+        keys["cipassword"] = "*"
     for key, value in keys.items():
         session.report(f"removed {key}" if value is None else f"{key}: {value[:100]}")
     if not keys:
         session.report(f"VM {vmid} already has these settings; nothing was changed")
-    if done["pending"]:
-        session.report.warn(
-            f"these changes take effect after the VM is shut down and started: {', '.join(done['pending'])}"
-        )
-    return {"id": vmid, "changed": bool(keys), "keys": keys, "pending": done["pending"]}
+
+    pending = answer["pending"]
+    if pending:
+        session.report.warn(f"these changes take effect after the VM is shut down and started: {', '.join(pending)}")
+    return {"id": vmid, "changed": bool(keys), "keys": keys, "pending": pending}
 
 
 async def send_settings(
@@ -70,60 +73,92 @@ async def send_settings(
 ) -> dict[str, Any]:
     """Run an operation that takes settings on a guest's node, and fill the new disks that come from files.
 
-    guest:       its number is 0 if the node is to choose one.
+    guest:       its ID is 0 if the node is to choose one.
     reads_files: True to let `import-from` name a file of this host. Never allow that for a request from the network.
     """
-    settings = {"ide2" if key == "cdrom" else key: value for key, value in settings.items()}
-    if (password := settings.get("cipassword")) and not re.match(r"\$\w+\$.+\$", password):
-        settings["cipassword"] = _hash_password(password)
-    paths = {key: found[1] for key, value in settings.items() if (found := _FILE_SOURCE.search(value or ""))}
-    if paths and not reads_files:
-        raise UsageError("import-from must name a volume here", "put the image into a storage's folder `import`")
-    if paths and not (await tree.require_node(session.cluster, guest.node))["local"]:
-        raise UsageError("a file can only be imported on the VM's node", f"run this command on {guest.node}")
-    storages, host = (
-        Storages((await tree.read_file(session.cluster, STORAGES)).text, guest.node),
-        find_paths(session.cluster.path),
-    )
+    settings = _normalize(settings)
+    paths = _find_imported_files(settings)
+    if paths:
+        if not reads_files:
+            raise UsageError("import-from must name a volume here", "put the image into a storage's folder `import`")
+        node = await tree.require_node(session.cluster, guest.node)
+        if not node["local"]:
+            raise UsageError("a file can only be imported on the VM's node", f"run this command on {guest.node}")
+
+    storage_file = await tree.read_file(session.cluster, STORAGES)
+    storages = Storages(storage_file.text, guest.node)
+    host_paths = find_paths(session.cluster.path)
     with ExitStack() as opened:
-        sources = {key: examine_image(host, path, opened) for key, path in paths.items()}
+        sources = {key: examine_image(host_paths, path, opened) for key, path in paths.items()}
 
         def fill(request: Mapping[str, Any]) -> None:
             source = sources.get(request["key"]) or sources["unused"]
-            write_image(host, source, storages.volume(request["volume"]), request["size"])
+            volume = storages.volume(request["volume"])
+            write_image(host_paths, source, volume, request["size"])
             session.report(f"imported {source.path}: {format_size(source.size)}")
 
-        files = {key: source.size for key, source in sources.items()}
+        sizes = {key: source.size for key, source in sources.items()}
         if operation == "set":
-            return await session.ask_owner(guest, operation, fill=fill, settings=settings, files=files)
+            return await session.ask_owner(guest, operation, fill=fill, settings=settings, files=sizes)
         return await session.ask(
-            guest.node, operation, fill=fill, vmid=guest.vmid or None, settings=settings, files=files
+            guest.node, operation, fill=fill, vmid=guest.vmid or None, settings=settings, files=sizes
         )
+
+
+def _normalize(settings: Settings) -> Settings:
+    """Return the settings with `cdrom` renamed to `ide2`, and with a hash in place of a plain password."""
+    normalized = {}
+    for key, value in settings.items():
+        real_key = "ide2" if key == "cdrom" else key
+        normalized[real_key] = value
+
+    password = normalized.get("cipassword")
+    if password and not _PASSWORD_HASH.match(password):
+        normalized["cipassword"] = _hash_password(password)
+    return normalized
+
+
+def _find_imported_files(settings: Settings) -> dict[str, str]:
+    """Return key -> path, for the disks that are imported from a file."""
+    paths = {}
+    for key, value in settings.items():
+        if match := _FILE_SOURCE.search(value or ""):
+            paths[key] = match[1]
+    return paths
 
 
 def _hash_password(password: str) -> str:
     """Return a hash for /etc/shadow, because viewers can read a guest's file."""
     command = [find_program("openssl"), "passwd", "-6", "-stdin"]
-    done = subprocess.run(command, input=password, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT, check=False)
-    if done.returncode or len(done.stdout.split()) != 1:
+    process = subprocess.run(
+        command, input=password, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT, check=False
+    )
+    if process.returncode or len(process.stdout.split()) != 1:
         raise UsageError("cipassword: openssl cannot hash this password", "use a single line, or give a hash")
-    return done.stdout.strip()
+    return process.stdout.strip()
 
 
 async def eject(session: Session, vmid: int, drive: str | None) -> Changed:
-    """Empty a CD drive, also while the guest runs. drive: None for all, except the one for cloud-init."""
+    """Empty a CD/DVD drive, also while the VM runs. Raises NotFound if the VM has no such drive.
+
+    drive: its key, such as `ide2`; None for all drives except the one for cloud-init.
+    """
     keys = (await session.read_guest(vmid)).keys
     drives = [key for key, value in keys.items() if DISK_KEY.fullmatch(key) and "media=cdrom" in value.split(",")]
     if drive is not None and drive not in drives:
-        raise NotFound(f"VM {vmid} has no CD/DVD drive {drive[:20]}; it has {join_names(drives) if drives else 'none'}")
+        existing = join_names(drives) if drives else "none"
+        raise NotFound(f"VM {vmid} has no CD/DVD drive {drive[:20]}; it has {existing}")
+
     wanted = [drive] if drive else [key for key in drives if "cloudinit" not in volume_of(keys[key])]
     return await change(session, vmid, dict.fromkeys(wanted, "none,media=cdrom"))
 
 
 async def resize(session: Session, vmid: int, disk: str, size: int, *, relative: bool) -> Resized:
-    """Enlarge a disk to `size` bytes, or by that many."""
-    done = await session.ask_owner(await session.read_guest(vmid), "resize", key=disk, size=size, relative=relative)
-    total = format_size(done["bytes"])
-    outcome = f"is now {total}" if done["changed"] else f"is already {total}; nothing was changed"
+    """Enlarge a disk to `size` bytes or, if `relative` is True, by `size` bytes."""
+    guest = await session.read_guest(vmid)
+    answer = await session.ask_owner(guest, "resize", key=disk, size=size, relative=relative)
+
+    total = format_size(answer["bytes"])
+    outcome = f"is now {total}" if answer["changed"] else f"is already {total}; nothing was changed"
     session.report(f"{disk} of VM {vmid} {outcome}")
-    return {"id": vmid, "disk": disk, "bytes": done["bytes"], "changed": done["changed"]}
+    return {"id": vmid, "disk": disk, "bytes": answer["bytes"], "changed": answer["changed"]}

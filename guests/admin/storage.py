@@ -6,7 +6,6 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from itertools import islice
 from pathlib import Path
 from typing import TypedDict
 
@@ -20,10 +19,15 @@ from guests.qemu import allow_list, paths
 _TIMEOUT = 5.0  # seconds to examine a directory, whose file server may be down
 _MAX_SHOWN = 10  # storages that a join names
 _MAX_LOCATION = 255  # characters
+_MAX_LINKS = 5  # symbolic links that are reported for one storage
 
 
 class StorageRow(TypedDict):
-    """A place for volumes. name: the storage that uses it, or None if it is allowed but unused."""
+    """A location for volumes.
+
+    name:  the storage that uses the location, or None if it is allowed but unused.
+    place: the location, in the form used in the allow list.
+    """
 
     name: str | None
     place: str
@@ -31,7 +35,12 @@ class StorageRow(TypedDict):
 
 
 class LocationChanged(TypedDict):
-    """A change of the list. allowed: all places in it afterwards. changed: one sentence, or none without a change."""
+    """A change of the allow list.
+
+    place:   the location that was allowed or withdrawn.
+    allowed: all locations in the list afterwards.
+    changed: one sentence that describes the change; empty if nothing has changed.
+    """
 
     place: str
     allowed: list[str]
@@ -44,14 +53,19 @@ def list_storages(client: Client, *, is_host: bool) -> list[StorageRow]:
 
     is_host: False for a node in a lab, where all storages are allowed.
     """
-    text = b"".join(file["data"] for file in client.files([STORAGES])["files"]).decode(errors="replace")
-    listed = allow_list.read_allowed(paths.ALLOWED) if is_host else None
+    files = client.files([STORAGES])["files"]
+    text = b"".join(file["data"] for file in files).decode(errors="replace")
+    allowed = allow_list.read_allowed(paths.ALLOWED) if is_host else []
+    this_node = client.status()["node"]["name"]
+
     rows: list[StorageRow] = []
-    for storage in Storages(text, client.status()["node"]["name"]).usable():
-        place = _find_location(storage)
-        rows.append({"name": storage.name, "place": place, "allowed": listed is None or place in listed})
-    unused = [place for place in listed or () if all(row["place"] != place for row in rows)]
-    return rows + [StorageRow(name=None, place=place, allowed=True) for place in unused]
+    for storage in Storages(text, this_node).usable():
+        location = _find_location(storage)
+        rows.append({"name": storage.name, "place": location, "allowed": not is_host or location in allowed})
+
+    used = {row["place"] for row in rows}
+    unused = [StorageRow(name=None, place=location, allowed=True) for location in allowed if location not in used]
+    return rows + unused
 
 
 def allow(given: str, *, dry_run: bool) -> LocationChanged:
@@ -59,18 +73,27 @@ def allow(given: str, *, dry_run: bool) -> LocationChanged:
 
     given: a directory, `lvm:GROUP` or `zfs:DATASET`.
     """
-    place, listed = _resolve(given), allow_list.read_allowed(paths.ALLOWED)
-    if place not in listed and allow_list.is_dangerous(place):
-        text = f"{place} is a system directory, where volumes could give others control of this host"
+    location = _resolve(given)
+    allowed = allow_list.read_allowed(paths.ALLOWED)
+    if location in allowed:
+        return _save(location, allowed, allowed, "allowed", dry_run)
+
+    if allow_list.is_dangerous(location):
+        text = f"{location} is a system directory, where volumes could give others control of this host"
         raise UsageError(text, "choose a dedicated directory, such as /srv/guests")
-    return _save(place, listed, listed if place in listed else [*listed, place], "allowed", dry_run)
+    return _save(location, allowed, [*allowed, location], "allowed", dry_run)
 
 
 def withdraw(given: str, *, dry_run: bool) -> LocationChanged:
     """Remove a location from the allow list. The volumes in that location are not deleted."""
-    place, listed = _resolve(given), allow_list.read_allowed(paths.ALLOWED)
-    place = given if given in listed else place  # it may have become a link
-    return _save(place, listed, [one for one in listed if one != place], "withdrawn", dry_run)
+    location = _resolve(given)
+    allowed = allow_list.read_allowed(paths.ALLOWED)
+
+    # A listed directory may have become a symbolic link, which resolves to another location.
+    if given in allowed:
+        location = given
+    remaining = [other for other in allowed if other != location]
+    return _save(location, allowed, remaining, "withdrawn", dry_run)
 
 
 def _require_root() -> None:
@@ -87,11 +110,15 @@ def _resolve(given: str) -> str:
         raise UsageError(error.message, "`clusterctl storage list` shows the location of each storage") from None
 
 
-def _save(place: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> LocationChanged:
-    changed = [] if after == before else [f"{place} {'would be' if dry_run else 'is'} {outcome} on this host"]
-    if changed and not dry_run:
-        allow_list.write_allowed(paths.ALLOWED, after)
-    return {"place": place, "allowed": after, "dry_run": dry_run, "changed": changed}
+def _save(location: str, before: list[str], after: list[str], outcome: str, dry_run: bool) -> LocationChanged:
+    """Write the allow list if it has changed, unless this is a dry run. outcome: `allowed` or `withdrawn`."""
+    sentences = []
+    if after != before:
+        verb = "would be" if dry_run else "is"
+        sentences.append(f"{location} {verb} {outcome} on this host")
+        if not dry_run:
+            allow_list.write_allowed(paths.ALLOWED, after)
+    return {"place": location, "allowed": after, "dry_run": dry_run, "changed": sentences}
 
 
 def _find_location(storage: Storage) -> str:
@@ -109,25 +136,36 @@ def allow_configured(
 ) -> None:
     """Add the storages in storage.cfg to this host's allow list. See clusterd/admin/processes/storages.py.
 
-    read: returns the text of storage.cfg and this node's name.
+    read:       returns the text of storage.cfg and this node's name.
+    only_first: True to do nothing if this host already has an allow list.
     """
     if only_first and os.path.lexists(paths.ALLOWED):
         return
-    listed, sentences = allow_list.read_allowed(paths.ALLOWED), []
-    for storage in Storages(*read()).usable():
-        place = _find_location(storage)
-        if place not in listed and allow_list.is_dangerous(place):
-            warn(f"storage {storage.name} is not allowed for guests: {place} is a system directory")
-            continue
-        if place not in listed:
-            listed.append(place)
-            sentences.append(f"allowed {place} for guests on this host (storage {storage.name})")
-        with suppress(ClientError):
-            for link in call_within(_TIMEOUT, partial(find_links, place), "") if storage.kind == "dir" else ():
-                warn(f"guests cannot use {link}, because it is a symbolic link: replace it with a bind mount")
-    allow_list.write_allowed(paths.ALLOWED, listed)
+
+    allowed = allow_list.read_allowed(paths.ALLOWED)
+    text, this_node = read()
+    sentences = []
+    for storage in Storages(text, this_node).usable():
+        location = _find_location(storage)
+        if location not in allowed:
+            if allow_list.is_dangerous(location):
+                warn(f"storage {storage.name} is not allowed for guests: {location} is a system directory")
+                continue
+            allowed.append(location)
+            sentences.append(f"allowed {location} for guests on this host (storage {storage.name})")
+        if storage.kind == "dir":
+            _warn_of_links(location, warn)
+
+    # A location is reported as allowed only after the list has been written.
+    allow_list.write_allowed(paths.ALLOWED, allowed)
     for sentence in sentences:
         report(sentence)
+
+
+def _warn_of_links(location: str, warn: Callable[[str], None]) -> None:
+    with suppress(ClientError):  # the location is not responding
+        for link in call_within(_TIMEOUT, partial(find_links, location), ""):
+            warn(f"guests cannot use {link}, because it is a symbolic link: replace it with a bind mount")
 
 
 def create_list() -> None:
@@ -142,25 +180,35 @@ def show_unallowed(text: str, node: str, warn: Callable[[str], None]) -> None:
     text: the content of storage.cfg.
     node: this node's name.
     """
-    listed = allow_list.read_allowed(paths.ALLOWED)
-    places = ((storage.name, _find_location(storage)) for storage in Storages(text, node).usable())
-    unallowed = list(islice(((name, place) for name, place in places if place not in listed), _MAX_SHOWN + 1))
-    for name, place in unallowed[:_MAX_SHOWN]:
-        if allow_list.is_dangerous(place) or len(place) > _MAX_LOCATION:
-            advice = f"this host cannot allow its location, {place[:_MAX_LOCATION]}"
+    allowed = allow_list.read_allowed(paths.ALLOWED)
+
+    # Each location can take `_TIMEOUT` to examine, so stop when there are more than can be shown.
+    unallowed = []
+    for storage in Storages(text, node).usable():
+        location = _find_location(storage)
+        if location not in allowed:
+            unallowed.append((storage.name, location))
+        if len(unallowed) > _MAX_SHOWN:
+            break
+
+    for name, location in unallowed[:_MAX_SHOWN]:
+        if allow_list.is_dangerous(location) or len(location) > _MAX_LOCATION:
+            advice = f"this host cannot allow its location, {location[:_MAX_LOCATION]}"
         else:
-            advice = f"to let guests on this host use it, run: {allow_list.advise(place)}"
+            advice = f"to let guests on this host use it, run: {allow_list.advise(location)}"
         warn(printable(f"the cluster has the storage {name[:_MAX_LOCATION]}; {advice}"))
     if len(unallowed) > _MAX_SHOWN:
         warn("the cluster has more storages that this host does not allow; see `clusterctl storage list`")
 
 
-def find_links(place: str) -> list[Path]:
+def find_links(location: str) -> list[Path]:
     """Return up to five of a storage's directories that are symbolic links.
 
     Volumes behind such links are refused.
     """
     with suppress(OSError):
-        folders = [Path(place, name) for name in ("images", "template", "template/iso")]
-        return [path for path in (*folders, *sorted(folders[0].glob("[0-9]*"))) if path.is_symlink()][:5]
+        fixed_folders = [Path(location, name) for name in ("images", "template", "template/iso")]
+        guest_folders = sorted(Path(location, "images").glob("[0-9]*"))
+        links = [folder for folder in fixed_folders + guest_folders if folder.is_symlink()]
+        return links[:_MAX_LINKS]
     return []

@@ -19,39 +19,41 @@ def describe_start(command: str) -> str:
 
 
 def describe_recovery(risks: RecoveryRisks, start_command: str) -> str:
-    """Describe how a guest starts on the node that has taken it."""
-    return "It is an HA guest, so it starts automatically." if risks.protected else describe_start(start_command)
+    """Describe how a guest starts on the node that has recovered it."""
+    if risks.is_ha_guest:
+        return "It is an HA guest, so it starts automatically."
+    return describe_start(start_command)
 
 
 def describe_remaining(result: Drained) -> str:
-    """Name the guests that stay on a drained node. Return "" if all have moved."""
-    left = [guest["id"] for guest in result["guests"] if guest["error"]]
-    return (
-        f"{len(left)} of {len(result['guests'])} guests are still on {result['node']}: {format_ids(left)}"
-        if left
-        else ""
-    )
+    """Name the guests that stay on a drained node. Return "" if all have migrated."""
+    remaining = [guest["id"] for guest in result["guests"] if guest["error"]]
+    if not remaining:
+        return ""
+    return f"{len(remaining)} of {len(result['guests'])} guests are still on {result['node']}: {format_ids(remaining)}"
 
 
 def describe_ha(result: HaAdded, owner: str) -> list[str]:
-    """Describe what happens to a protected guest without quorum, and if its node `owner` fails."""
-    after, nodes = f"{result['restart_after_s']:g} s", " or ".join(result["nodes"])
+    """Describe what happens to an HA guest without quorum, and if its node `owner` fails."""
+    delay = f"{result['restart_after_s']:g} s"
+    nodes = " or ".join(result["nodes"])
     fenced = f"The VM is stopped if its node has no quorum for {result['grace_period_s']} s (the grace period)."
     if result["automatic"]:
-        return [fenced, f"If {owner} fails, {nodes} restarts the VM after {after}."]
+        return [fenced, f"If {owner} fails, {nodes} restarts the VM after {delay}."]
     return [
         fenced,
         f"If {owner} fails, the VM is not restarted automatically. To start it from its replica on {nodes},",
-        f"wait {after}, then run: clusterctl guest recover {result['id']} --from {owner}",
+        f"wait {delay}, then run: clusterctl guest recover {result['id']} --from {owner}",
     ]
 
 
 def describe_rule(row: RuleRow) -> str:
     """Describe where a guest may run, such as `only on hp1, hp2; apart from 101`."""
-    places = ", ".join([*row["nodes"], *(f"site {site}" for site in row["sites"])])
+    sites = [f"site {site}" for site in row["sites"]]
     parts = {
-        "only on": places,
+        "only on": ", ".join([*row["nodes"], *sites]),
         "together with": format_ids(row["together"], ""),
         "apart from": format_ids(row["apart"], ""),
     }
-    return "; ".join(f"{words} {listed}" for words, listed in parts.items() if listed) or "anywhere"
+    clauses = [f"{words} {listed}" for words, listed in parts.items() if listed]
+    return "; ".join(clauses) or "anywhere"

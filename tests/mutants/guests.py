@@ -350,7 +350,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "moved-before-its-home-is-recorded",
         "guests/admin/evacuation.py",
-        "            await homes.write(cluster, vmid, known[vmid])\n",
+        "                await homes.write(cluster, vmid, records[vmid])\n",
         "",
         "P1",
         "A guest does not return after maintenance.",
