@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -21,6 +22,7 @@ from guests.config.backup_plan import BackupPlan, parse_plan
 from guests.config.devices import DISK_KEY, Disk
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.machine import parse_machine
+from guests.config.storage import Volume
 from guests.qemu.archive import Archive, Backup, Manifest, parse_backup
 from guests.service.activity import Aborted, Activity, Answer, Busy, Caller, Rank
 from guests.service.host import Host, as_client_error
@@ -29,8 +31,8 @@ from guests.service.storage.disk_copy import copy_volumes, current_keys, measure
 from guests.service.storage.volume_transaction import VolumeTransaction
 
 INTERVAL, RETRY = 20.0, 900.0
-"""Seconds between two looks at the schedules, and until a backup that has failed is tried again."""
-_MAX_LISTED = 500
+"""Seconds between two checks of the schedules, and until a backup that has failed is tried again."""
+_MAX_LISTED = 500  # backups per storage
 
 
 async def back_up(host: Host, caller: Caller, vmid: int, storage: str, scheduled: bool) -> Answer:
@@ -69,70 +71,113 @@ async def _back_up(host: Host, activity: Activity, storage_name: str, scheduled:
 
 
 async def list_backups(host: Host, caller: Caller, vmid: int | None) -> Answer:
-    """List the newest backups on this node's storages, of one guest or of all."""
+    """List the newest backups on this node's storages: those of the guest `vmid`, or of all guests if it is None.
 
-    def read(archive: Archive) -> list[Answer]:
-        rows: list[Answer] = []
-        for backup in [one for one in archive.list_backups() if vmid in (None, one.vmid)][-_MAX_LISTED:]:
-            found = archive.describe(backup)
-            row = {"backup": str(backup), "id": backup.vmid, "time": backup.time, "shared": backup.storage.shared}
-            rows.append({**row, "name": found and found.name[:128], "bytes": found and sum(found.files.values())})
-        return rows
-
-    rows = []
-    for storage in (await host.read_storages()).usable():
+    Return {"backups": a row for each backup}; see `_read_rows`. A storage that cannot be read causes a warning.
+    """
+    storages = await host.read_storages()
+    rows: list[Answer] = []
+    for storage in storages.usable():
         try:
-            rows += await host.storage_work.ask(storage, partial(read, Archive(host.volumes, storage)))
-        except ConfigRefused:  # it is no directory, or root does not allow it here
+            archive = Archive(host.volumes, storage)
+            rows += await host.storage_work.ask(storage, partial(_read_rows, archive, vmid))
+        except ConfigRefused:  # it is not a directory, or root does not allow it here
             continue
         except (ClientError, OSError) as error:
-            me = (await tree.require_node(host.cluster))["name"]
-            await caller.send("warning", f"{me} cannot list {storage.name}: {as_client_error(error).message}")
+            this_node = (await tree.require_node(host.cluster))["name"]
+            await caller.send("warning", f"{this_node} cannot list {storage.name}: {as_client_error(error).message}")
     return {"backups": rows}
 
 
+def _read_rows(archive: Archive, vmid: int | None) -> list[Answer]:
+    """Describe the newest backups on one storage. `name` and `bytes` are None if a backup is damaged."""
+    backups = [backup for backup in archive.list_backups() if vmid is None or backup.vmid == vmid]
+    rows: list[Answer] = []
+    for backup in backups[-_MAX_LISTED:]:
+        manifest = archive.describe(backup)
+        row = {
+            "backup": str(backup),
+            "id": backup.vmid,
+            "time": backup.time,
+            "shared": backup.storage.shared,
+            "name": manifest.name[:128] if manifest else None,
+            "bytes": sum(manifest.files.values()) if manifest else None,
+        }
+        rows.append(row)
+    return rows
+
+
 async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, storage: str | None) -> Answer:
-    """Create a guest on this node from a backup, after verifying all of it.
+    """Verify a whole backup, then create a VM from it on this node. Return {"id": the VM's ID}.
 
-    It gets new MAC addresses and a new UUID if another guest has any of the old ones.
+    The VM gets new MAC addresses and a new UUID if another guest has any of the old ones.
 
-    vmid:    its number, or None for the next free one.
-    storage: for all disks, or None for their original storages.
+    backup:  the backup's name, as `list_backups` returns it. Raises UsageError if it is malformed.
+    vmid:    the VM's ID, or None for the next free ID.
+    storage: the storage for all disks, or None for their original storages.
     """
-    storage_name, _, name = backup.partition(":backup/")
-    place = (await host.read_storages()).find(storage_name) if name else None
-    if place is None or (found := parse_backup(place, name)) is None:
-        raise UsageError(f"{backup[:120]!r} is not the name of a backup", "run `clusterctl guest backups`")
+    source = await _parse_name(host, backup)
     async with volume_transaction.creating(host, caller, vmid, "it is being restored") as transaction:
-        activity, vmid = transaction.activity, transaction.guest.vmid
-        manifest, text = await host.storage_work.run(
-            place, activity, "verifying", partial(Archive(host.volumes, place).verify, found)
-        )
-        await activity.step(f"all checksums of {found} are correct")
-        disks, keys = parse_machine(vmid, text, doing="restore").disks, read_keys(text)
-        sources, volumes = {}, {}
-        for disk in (disk for disk in disks if disk.backup and not disk.cdrom):
-            if disk.key not in manifest.files:
-                raise Failed(f"the backup {found} lacks {disk.key}")
-            sources[disk.key] = source = replace(found.volume(disk.key), window=disk.window)
-            where, form = (
-                _choose_storage(transaction, disk, storage),
-                "qcow2" if DISK_KEY.fullmatch(disk.key) else "raw",
-            )
-            volumes[disk.key] = await transaction.create(where, await measure(host, source), form)
-        await copy_volumes(host, activity, sources, volumes, None)
-        for disk in [disk for disk in disks if disk.cdrom and disk.volume and not await _has_cd(transaction, disk)]:
-            keys[disk.key] = "none,media=cdrom"
-            await activity.warn(f"{disk.key} is empty, because this node lacks {disk.volume[:120]}")
-        others = await tree.read_guests(host.cluster, await tree.read_owners(host.cluster))
-        twin = next((one for one in others if editing.list_identities(one.keys) & editing.list_identities(keys)), None)
+        activity = transaction.activity
+        vmid = transaction.guest.vmid
+
+        archive = Archive(host.volumes, source.storage)
+        verify = partial(archive.verify, source)
+        manifest, text = await host.storage_work.run(source.storage, activity, "verifying", verify)
+        await activity.step(f"all checksums of {source} are correct")
+
+        disks = parse_machine(vmid, text, doing="restore").disks
+        keys = read_keys(text)
+        volumes = await _restore_disks(transaction, source, manifest, disks, storage)
+        for drive in await _find_drives_without_image(transaction, disks):
+            keys[drive.key] = "none,media=cdrom"
+            await activity.warn(f"{drive.key} is empty, because this node lacks {drive.volume[:120]}")
+
+        mac_prefix = None  # keeps the MAC addresses and the UUID
+        twin = await _find_twin(host, keys)
         if twin is not None:
+            mac_prefix = transaction.mac_prefix
             await activity.step(f"the VM gets new MAC addresses and a new UUID: VM {twin.vmid} uses the old ones")
-        await transaction.commit(
-            format_keys(editing.derive_keys(keys, vmid, volumes, transaction.mac_prefix if twin else None))
-        )
-        await host.announce(activity, f"was restored from {found}")
+
+        restored_keys = editing.derive_keys(keys, vmid, volumes, mac_prefix)
+        await transaction.commit(format_keys(restored_keys))
+        await host.announce(activity, f"was restored from {source}")
     return {"id": vmid}
+
+
+async def _parse_name(host: Host, full_name: str) -> Backup:
+    """Return the backup `STORAGE:backup/NAME`, which may not exist. Raises UsageError and ConfigRefused."""
+    storage_name, _, name = full_name.partition(":backup/")
+    if name:
+        storages = await host.read_storages()
+        backup = parse_backup(storages.find(storage_name), name)
+        if backup is not None:
+            return backup
+    raise UsageError(f"{full_name[:120]!r} is not the name of a backup", "run `clusterctl guest backups`")
+
+
+async def _restore_disks(
+    transaction: VolumeTransaction, backup: Backup, manifest: Manifest, disks: Sequence[Disk], storage: str | None
+) -> dict[str, Volume]:
+    """Copy the disks in a backup to new volumes, and return disk key -> new volume."""
+    host = transaction.host
+    sources: dict[str, Volume] = {}
+    targets: dict[str, Volume] = {}
+    for disk in disks:
+        if not disk.backup or disk.cdrom:
+            continue
+        if disk.key not in manifest.files:
+            raise Failed(f"the backup {backup} lacks {disk.key}")
+
+        source = replace(backup.volume(disk.key), window=disk.window)
+        target_storage = _choose_storage(transaction, disk, storage)
+        image_format = "qcow2" if DISK_KEY.fullmatch(disk.key) else "raw"
+        size = await measure(host, source)
+        sources[disk.key] = source
+        targets[disk.key] = await transaction.create(target_storage, size, image_format)
+
+    await copy_volumes(host, transaction.activity, sources, targets, None)
+    return targets
 
 
 def _choose_storage(transaction: VolumeTransaction, disk: Disk, wanted: str | None) -> str:
@@ -142,16 +187,38 @@ def _choose_storage(transaction: VolumeTransaction, disk: Disk, wanted: str | No
         raise ConfigRefused(f"{disk.key}: {error.message}", "choose a storage with --storage") from None
 
 
-async def _has_cd(transaction: VolumeTransaction, disk: Disk) -> bool:
-    """Return True if a CD image exists. A backup must not give a guest the disk of another one as its CD."""
+async def _find_drives_without_image(transaction: VolumeTransaction, disks: Sequence[Disk]) -> list[Disk]:
+    """Return the CD/DVD drives whose ISO image is not available on this node."""
+    drives = []
+    for disk in disks:
+        if not disk.cdrom or not disk.volume:
+            continue
+        if not await _has_iso_image(transaction, disk):
+            drives.append(disk)
+    return drives
+
+
+async def _has_iso_image(transaction: VolumeTransaction, disk: Disk) -> bool:
+    """Return True if a drive's ISO image exists. A backup must not put another guest's disk into a CD/DVD drive."""
     with suppress(ClientError, OSError):
         volume = transaction.storages.volume(disk.volume)
-        return not volume.owner and await asyncio.to_thread(transaction.host.volumes.exists, volume)
+        if not volume.owner:
+            return await asyncio.to_thread(transaction.host.volumes.exists, volume)
     return False
 
 
+async def _find_twin(host: Host, keys: dict[str, str]) -> tree.Guest | None:
+    """Return a guest that has the UUID or one of the MAC addresses in `keys`, or None."""
+    identities = editing.list_identities(keys)
+    owners = await tree.read_owners(host.cluster)
+    for guest in await tree.read_guests(host.cluster, owners):
+        if editing.list_identities(guest.keys) & identities:
+            return guest
+    return None
+
+
 async def _discard_interrupted(host: Host) -> None:
-    """Remove what an earlier service has left of the backups of this node's guests. No command lists that."""
+    """Remove the partial backups of this node's guests that an earlier service has left. No command lists them."""
     for storage in (await host.read_storages()).usable():
         with suppress(ClientError, OSError):
             archive = Archive(host.volumes, storage)

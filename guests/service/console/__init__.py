@@ -1,1 +1,1 @@
-"""Connects users to guests' graphical and serial consoles."""
+"""Connects users to guests' consoles and serial consoles."""

@@ -1,6 +1,6 @@
-"""Connects the web service to the screens and serial ports of this node's guests (guests/cluster/console_socket.py).
+"""Connects the web service to the consoles and serial consoles of this node's VMs (guests/cluster/console_socket.py).
 
-QEMU is handed the connection of a screen. So it needs no port, and this service never reads what it draws.
+The connection for a console is passed to QEMU. So QEMU needs no VNC port, and this service never reads the display.
 """
 
 from __future__ import annotations
@@ -27,21 +27,26 @@ from guests.service.host import Host, as_client_error
 
 MAX_CONNECTIONS = 256
 _REQUEST_TIMEOUT = 10.0  # seconds
-_MAX_REQUEST, _PIECE, _BACKLOG = 32 << 10, 64 << 10, 64 << 10  # bytes
+_ACCEPT_PAUSE = 0.001  # seconds
+_MAX_REQUEST = 32 << 10  # bytes
+_PIECE = 64 << 10  # bytes of input that are read at once
+_BACKLOG = 64 << 10  # bytes of earlier output that a serial console shows first
 
 
 async def serve(host: Host, daemon_socket: str) -> None:
     """Answer the web service until this task is cancelled. Raises OSError if the socket cannot be used."""
-    loop, answering = asyncio.get_running_loop(), set[asyncio.Task[None]]()
+    loop = asyncio.get_running_loop()
+    answering: set[asyncio.Task[None]] = set()
     with sockets.listen(socket_path(daemon_socket)) as listener:
         while True:
             connection, _ = await loop.sock_accept(listener)
             if len(answering) < MAX_CONNECTIONS and _is_web_service(connection):
-                answering.add(task := host.spawn(_answer(host, daemon_socket, connection)))
+                task = host.spawn(_answer(host, daemon_socket, connection))
+                answering.add(task)
                 task.add_done_callback(answering.discard)
             else:
                 connection.close()
-            await asyncio.sleep(0.001)  # any local user can connect, and must not keep this service busy
+            await asyncio.sleep(_ACCEPT_PAUSE)  # any local user can connect, and must not keep this service busy
 
 
 def _is_web_service(connection: socket.socket) -> bool:
@@ -55,49 +60,66 @@ async def _answer(host: Host, daemon_socket: str, connection: socket.socket) -> 
     with connection:
         try:
             request = await _receive_request(connection)
-            async with AsyncClient(daemon_socket, name="clusterd-guests", credential=request.credential) as user:
-                hello = await user.connect()
-            if "write" not in hello.may:
-                raise Denied(f"only administrators can open a guest's {NAMES[request.kind]}")
-            if (instance := host.running(request.vmid)) is None:
-                raise Conflict(f"VM {request.vmid} is not running", "this page connects when it starts")
-            account = f"{hello.user}@{'token' if request.credential.count(':') == 1 else 'pve'}"
-            attached = {"node": hello.node_name, "run": f"{hello.node_name} {instance.since}"}
-            browser = _Browser(host, connection, request, account, attached)
-            if request.kind == "screen":
-                await _transfer(instance, request.vmid, browser)
-            else:
-                await console(host, Caller(browser), request.vmid, _BACKLOG)
+            await _open_console(host, daemon_socket, connection, request)
         except (ClientError, OSError) as error:
             with suppress(OSError):
                 connection.send(_line({"error": as_client_error(error).as_dict()}))
 
 
+async def _open_console(host: Host, daemon_socket: str, connection: socket.socket, request: Request) -> None:
+    """Check the user's permissions, and connect the user to the VM. Raises ClientError and OSError."""
+    async with AsyncClient(daemon_socket, name="clusterd-guests", credential=request.credential) as user:
+        hello = await user.connect()
+    if "write" not in hello.may:
+        raise Denied(f"only administrators can open a guest's {NAMES[request.kind]}")
+
+    instance = host.running(request.vmid)
+    if instance is None:
+        raise Conflict(f"VM {request.vmid} is not running", "this page connects when it starts")
+
+    is_api_token = request.credential.count(":") == 1
+    realm = "token" if is_api_token else "pve"
+    account = f"{hello.user}@{realm}"
+    attached = {"node": hello.node_name, "run": f"{hello.node_name} {instance.since}"}
+    browser = _Browser(host, connection, request, account, attached)
+    if request.kind == "screen":
+        await _pass_to_vnc(instance, request.vmid, browser)
+    else:
+        await console(host, Caller(browser), request.vmid, _BACKLOG)
+
+
 async def _receive_request(connection: socket.socket) -> Request:
     """Read the first line. Raises UsageError if it is invalid, and OSError if it does not arrive in time."""
-    loop, line = asyncio.get_running_loop(), b""
+    loop = asyncio.get_running_loop()
+    line = b""
     async with asyncio.timeout(_REQUEST_TIMEOUT):
-        while b"\n" not in line and (data := await loop.sock_recv(connection, _MAX_REQUEST - len(line))):
+        while b"\n" not in line:
+            data = await loop.sock_recv(connection, _MAX_REQUEST - len(line))
+            if not data:
+                break
             line += data
+
     try:
         return Request.model_validate_json(line)
     except ValidationError:  # its text could contain the credential
         raise UsageError("clusterd-guests does not understand the request", "restart it and clusterd-web") from None
 
 
-async def _transfer(instance: Instance, vmid: int, browser: _Browser) -> None:
-    """Give the connection to QEMU's VNC server. Raises Conflict if it has none, and Failed if QEMU does not answer."""
+async def _pass_to_vnc(instance: Instance, vmid: int, browser: _Browser) -> None:
+    """Pass the connection to QEMU's VNC server. Raises Conflict if it has none, or Failed if QEMU is not responding."""
     if not await instance.execute("query-vnc-servers"):  # `add_client` would succeed, and then send nothing
         hint = "check that `vga` is neither `none` nor a serial port, then stop and start the VM"
         raise Conflict(f"VM {vmid} was started without a display", hint)
     await browser.send("attached")
-    name = {"fdname": f"screen{browser.connection.fileno()}"}
+
+    descriptor = browser.connection.fileno()
+    arguments = {"fdname": f"screen{descriptor}"}
     with suppress(ClientError):  # the connection ends, and the page asks again
-        await instance.execute("getfd", name, descriptor=browser.connection.fileno())
+        await instance.execute("getfd", arguments, descriptor=descriptor)
         try:
-            await instance.execute("add_client", {**name, "protocol": "vnc", "skipauth": True})
+            await instance.execute("add_client", {**arguments, "protocol": "vnc", "skipauth": True})
         except ClientError:
-            await instance.execute("closefd", name)
+            await instance.execute("closefd", arguments)
 
 
 class _Browser(Call):
@@ -112,21 +134,31 @@ class _Browser(Call):
     ) -> None:
         super().__init__(host.exchange, b"", 0, "the browser", None)
         self.connection = connection
-        self._host, self._request, self._account, self._attached = host, request, account, attached
+        self._host = host
+        self._request = request
+        self._account = account
+        self._attached = attached
 
     async def send(self, kind: str, **fields: Any) -> None:
-        """Send the answer or output. Raises ClientError if the opening cannot be recorded."""
+        """Send the answer to the request, or output. Raises ClientError if the access cannot be logged."""
         if kind == "attached":
-            request, account = self._request, self._account
-            text = f"the {NAMES[request.kind]} of VM {request.vmid} was opened (by {account} from {request.address})"
-            await self._host.cluster.write_log(text, tag="clusterd-guests", user=account)
+            await self._log_access()
+            data = _line(self._attached)
+        else:
+            data = fields.get("data", b"")
+
         try:
-            data = _line(self._attached) if kind == "attached" else fields.get("data", b"")
             await asyncio.get_running_loop().sock_sendall(self.connection, data)
         except OSError:
             self.on_lost()
 
+    async def _log_access(self) -> None:
+        request = self._request
+        text = f"the {NAMES[request.kind]} of VM {request.vmid} was opened (by {self._account} from {request.address})"
+        await self._host.cluster.write_log(text, tag="clusterd-guests", user=self._account)
+
     def poll(self) -> Message | None:
+        """Return what the user has typed, or None if there is no input. This does not wait."""
         with suppress(OSError):  # nothing was typed
             if data := self.connection.recv(_PIECE):
                 return Message("input", {"data": data})

@@ -13,28 +13,32 @@ from guests.qemu.paths import HostPaths, read_record, write_record
 
 
 def read_boot_list(paths: HostPaths) -> list[int] | None:
-    """Return the guests still to be started, in order, or None if no list has been written since this boot."""
+    """Return the IDs of the guests still to be started, in order, or None if this boot has no list yet."""
     record = read_record(paths.run / "boot")
-    return list(record["guests"]) if record and record["boot"] == _boot_id(paths) else None
+    if record and record["boot"] == _boot_id(paths):
+        return list(record["guests"])
+    return None
 
 
 def write_boot_list(paths: HostPaths, guests: list[int]) -> None:
+    """Replace the list. `guests` has the IDs of the guests to start, in order."""
     write_record(paths.run / "boot", {"boot": _boot_id(paths), "guests": guests})
 
 
 def remove_from_list(paths: HostPaths, vmid: int) -> None:
     """Remove a guest from the list of guests to start after this boot.
 
-    Call this when the guest has been started, stopped or moved.
+    Call this when the guest has been started, stopped or migrated.
     """
-    if vmid in (guests := read_boot_list(paths) or []):
-        write_boot_list(paths, [one for one in guests if one != vmid])
+    waiting = read_boot_list(paths) or []
+    if vmid in waiting:
+        write_boot_list(paths, [other for other in waiting if other != vmid])
 
 
 def _boot_id(paths: HostPaths) -> str:
-    """Return an id for the current boot.
+    """Return an ID for the current boot.
 
-    In a lab, each start of a node counts as a boot, so the id is derived from the node's Unix process group.
+    In a lab, each start of a node counts as a boot, so the ID is derived from the node's Unix process group.
     """
     if paths.in_lab:
         return f"{os.getpgid(0)} {start_time(os.getpgid(0))}"

@@ -1,6 +1,6 @@
 """Stops this node's guests while the whole cluster shuts down. The daemon decides whose turn it is.
 
-Nothing is written to the tree, so protected guests stay marked as running, and start again after the next boot.
+Nothing is written to the tree, so HA guests stay marked as running, and start again after the next boot.
 """
 
 from __future__ import annotations
@@ -24,9 +24,11 @@ async def follow(host: Host) -> None:
     async for state in host.cluster.watch_shutdown():
         if state["stage"] == "running":
             continue
+
         for activity in host.activities.values():
             if activity.peer:  # a transfer could no longer be committed, and would leave its guest paused
                 activity.aborted = activity.aborted or _REASON
+
         for vmid, instance in host.instances.items():
             if state["late"] and instance not in forced:
                 forced.add(instance)
@@ -37,10 +39,11 @@ async def follow(host: Host) -> None:
 
 
 async def _stop(host: Host, vmid: int, instance: Instance) -> None:
-    """Press a guest's power button, and switch the guest off if it is paused or outlasts its `down` time."""
+    """Shut a VM down. Power it off instead if it is paused, or if it is still running after its `down` time."""
     with suppress(ClientError):
         async with host.occupy(vmid, _REASON, rank=Rank.URGENT) as activity:
             if not instance.process.is_paused() and await instance.read_status() == "running":
                 await press_until_off(activity, instance, startup_of(instance.text).down)
+
     await instance.quit()
     host.note(vmid, f"is off, because {_REASON}")

@@ -1,4 +1,4 @@
-"""Changes the keys of a guest's file after checking them, and creates the volumes that they ask for."""
+"""Checks and changes the settings in a VM's configuration file, and creates the volumes that they ask for."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from guests.cluster.failover_nodes import find_cached_disks
 from guests.cluster.overview import read_reports
 from guests.cluster.reports import GuestState
 from guests.config import editing
-from guests.config.devices import EFI_DISK, NIC_KEY, TPM_DISK, VOLUME_KEY, parse_disk
+from guests.config.devices import EFI_DISK, NIC_KEY, TPM_DISK, VOLUME_KEY, Disk, parse_disk
 from guests.config.editing import UNUSED_KEY, volume_of
 from guests.config.guest_file import is_set, read_keys
 from guests.config.machine import Firmware, Machine, parse_machine
@@ -32,113 +32,162 @@ from guests.service.storage.linked_clones import require_no_clones
 from guests.service.storage.volume_transaction import VolumeTransaction
 
 _NEW_VOLUME = re.compile(r"([A-Za-z][\w.-]*):([\d.]+[KMGT]?)", re.ASCII)
-_STATES = {EFI_DISK: {"efitype": "4m"}, TPM_DISK: {"version": "v2.0"}}
-"""The default properties of new volumes for the EFI variables and the TPM."""
-_TPM_SIZE = 4 << 20
+"""Matches a request for a new volume, such as `local:32G`."""
+_STATE_DISKS = {EFI_DISK: {"efitype": "4m"}, TPM_DISK: {"version": "v2.0"}}
+"""The keys of the disks for the EFI variables and the TPM's state, with the default properties of new volumes."""
+_TPM_SIZE = 4 << 20  # bytes
+_MIB = 1 << 20  # bytes
+_FIRST_PLACEHOLDER = 1000  # the disk number in the name of the first volume that does not exist yet
 
 Settings = Mapping[str, str | None]
 """Key -> its new value, or None to remove it. The key `unused` stands for the next free one, such as `unused0`."""
 
 
 async def change(host: Host, caller: Caller, vmid: int, settings: Settings, files: dict[str, int]) -> Answer:
-    """Change a guest's file. Return the keys that have changed, and those that take effect at its next start.
+    """Change a VM's configuration file.
 
     A disk that is removed or replaced stays as an unused volume. Removing an unused volume destroys it.
 
-    files: key -> size in bytes, for the new disks that the caller fills from files of its own.
+    files: key -> size in bytes, for the new disks that the caller fills from its own files.
+
+    Return {"keys": changed key -> its new value or None, "pending": the keys that take effect at the next start}.
     """
     async with host.occupy(vmid, "it is being changed", caller) as activity:
         guest = await host.require_own(vmid, even_if_held=True)
         await require_no_clones(host, guest, "changed")
         async with volume_transaction.changing(host, activity, guest) as transaction:
             text = await apply_settings(transaction, guest.text, settings, files, "change")
-        old, new = guest.keys, read_keys(text)
-        changed = {key: new.get(key) for key in sorted({*old, *new}) if old.get(key) != new.get(key)}
-        if (instance := host.running(vmid)) is not None:
-            await _eject(vmid, instance, {key: value for key, value in new.items() if key in settings})
+
+        old_keys = guest.keys
+        new_keys = read_keys(text)
+        all_keys = sorted({*old_keys, *new_keys})
+        changed = {key: new_keys.get(key) for key in all_keys if old_keys.get(key) != new_keys.get(key)}
+
+        instance = host.running(vmid)
+        if instance is not None:
+            requested = {key: value for key, value in new_keys.items() if key in settings}
+            await _eject(vmid, instance, requested)
         if changed:
             await host.announce(activity, f"was changed: {', '.join(changed)}")
-        return {"keys": changed, "pending": editing.find_pending(instance.text, text) if instance else []}
+
+        pending = editing.find_pending(instance.text, text) if instance else []
+        return {"keys": changed, "pending": pending}
 
 
 async def apply_settings(
     transaction: VolumeTransaction, text: str, settings: Settings, files: Mapping[str, int], doing: str
 ) -> str:
-    """Check settings, create their volumes, and commit a file. Return its text.
+    """Check settings, create their volumes, and commit the VM's configuration file. Return the file's new text.
 
-    text:  the file to which they apply.
+    text:  the configuration to which the settings apply.
+    files: see `change`.
     doing: see `parse_machine`.
+
+    Raises UsageError or ConfigRefused if a setting is invalid, and Conflict if the VM's state does not allow it.
     """
-    host, vmid, old = transaction.host, transaction.guest.vmid, read_keys(text)
-    changes: dict[str, str | None] = {}
-    for key, value in settings.items():
-        try:
-            changes[editing.free_unused_key(old) if key == "unused" else key] = value and _complete(
-                transaction, key, value, old
-            )
-        except ValueError as error:
-            raise UsageError(f"{key[:40]}: {error}", "see `clusterctl guest set --help`") from None
-    sizes = {editing.free_unused_key(old) if key == "unused" else key: size for key, size in files.items()}
-    new = {key: value for key, value in changes.items() if value and _asks_for_volume(key, value)}
-    for number, (key, value) in enumerate(new.items(), 1000):  # the checks come first, with provisional names
-        changes[key] = editing.with_volume(
-            value, transaction.storages.new_volume(volume_of(value).split(":")[0], vmid, number, "raw")
-        )
-    await _check(transaction, old, changes, _parse(vmid, text, changes, doing), new)
-    for key, value in new.items():
-        changes[key] = await _create_volume(transaction, key, value, sizes.get(key))
-    _keep_detached(transaction, old, changes)
-    text, doomed = editing.edit_text(text, changes), _find_doomed(transaction, old, changes)
-    if text != editing.edit_text(transaction.guest.text, {}):
-        await transaction.commit(text)
-    for volume in (one for one in doomed if str(one) not in text):  # a snapshot may still need it
-        await volume_transaction.remove_volume(host, volume)
+    vmid = transaction.guest.vmid
+    old_keys = read_keys(text)
+    changes = _complete_settings(transaction, settings, old_keys)
+    file_sizes = {_resolve_key(key, old_keys): size for key, size in files.items()}
+    to_create = {key: value for key, value in changes.items() if value and _asks_for_volume(key, value)}
+
+    # Check everything before any volume is created. Until then, the new volumes have placeholder names.
+    for number, (key, value) in enumerate(to_create.items(), _FIRST_PLACEHOLDER):
+        storage = volume_of(value).split(":")[0]
+        placeholder = transaction.storages.new_volume(storage, vmid, number, "raw")
+        changes[key] = editing.with_volume(value, placeholder)
+    proposed = _parse(vmid, text, changes, doing)
+    await _check(transaction, old_keys, changes, proposed, to_create)
+
+    for key, value in to_create.items():
+        changes[key] = await _create_volume(transaction, key, value, file_sizes.get(key))
+    _keep_detached(transaction, old_keys, changes)
+
+    new_text = editing.edit_text(text, changes)
+    to_remove = _find_removed_volumes(transaction, old_keys, changes)
+    normalized_old_text = editing.edit_text(transaction.guest.text, {})
+    if new_text != normalized_old_text:
+        await transaction.commit(new_text)
+
+    for volume in to_remove:
+        if str(volume) in new_text:  # a snapshot may still need it
+            continue
+        await volume_transaction.remove_volume(transaction.host, volume)
         await transaction.activity.step(f"removed {volume}")
-    machine = parse_machine(vmid, text)
-    if settings.keys() & {"boot", "bootdisk"} and (
-        absent := [one for one in machine.boot if one not in read_keys(text)]
-    ):
-        await transaction.activity.warn(f"the VM cannot boot from {', '.join(absent)[:80]}: it has no such device")
-    try:
-        await asyncio.to_thread(check_machine, host, machine, transaction.storages)
-    except ClientError as error:
-        await transaction.activity.warn(
-            f"the VM cannot start yet: {error.message}" + (f" ({error.hint})" if error.hint else "")
-        )
-    return text
+
+    await _warn_if_unbootable(transaction, new_text, settings)
+    return new_text
+
+
+def _resolve_key(key: str, old_keys: Mapping[str, str]) -> str:
+    """Replace the key `unused` with the next free `unusedN`. Return any other key unchanged."""
+    return editing.free_unused_key(old_keys) if key == "unused" else key
 
 
 def _asks_for_volume(key: str, value: str) -> bool:
-    return bool((VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)) and _NEW_VOLUME.fullmatch(volume_of(value)))
+    names_volume = VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
+    return bool(names_volume and _NEW_VOLUME.fullmatch(volume_of(value)))
 
 
-def _complete(transaction: VolumeTransaction, key: str, value: str, old: Mapping[str, str]) -> str:
+def _complete_settings(
+    transaction: VolumeTransaction, settings: Settings, old_keys: Mapping[str, str]
+) -> dict[str, str | None]:
+    """Return the settings with their real keys and complete values. Raises UsageError."""
+    changes: dict[str, str | None] = {}
+    for key, value in settings.items():
+        try:
+            completed = _complete_value(transaction, key, value, old_keys) if value else value
+        except ValueError as error:
+            raise UsageError(f"{key[:40]}: {error}", "see `clusterctl guest set --help`") from None
+        changes[_resolve_key(key, old_keys)] = completed
+    return changes
+
+
+def _complete_value(transaction: VolumeTransaction, key: str, value: str, old_keys: Mapping[str, str]) -> str:
     """Add what a user may omit from a value. Raises ValueError."""
     if key == "lock":
         raise ValueError("a lock can only be set by the program that works on the VM")
     if key in ("onboot", "protection", "template"):
-        parse_flag(value)  # in a file, an invalid value counts as off
+        parse_flag(value)  # in a file, an invalid value would silently count as off
+
     if NIC_KEY.fullmatch(key) and not editing.address_of(value):
-        return editing.with_address(
-            value, editing.address_of(old.get(key, "")) or editing.new_address(transaction.mac_prefix)
-        )
-    if (key, value) == ("vmgenid", "1"):
+        old_address = editing.address_of(old_keys.get(key, ""))
+        address = old_address or editing.new_address(transaction.mac_prefix)
+        return editing.with_address(value, address)
+    if key == "vmgenid" and value == "1":
         return str(uuid.uuid4())
-    if not VOLUME_KEY.fullmatch(key) and not key.startswith("unused"):
-        return value
-    given, (storage, _, name) = split_properties(value, "file"), volume_of(value).partition(":")
+    if VOLUME_KEY.fullmatch(key) or key.startswith("unused"):
+        return _complete_disk(transaction, key, value)
+    return value
+
+
+def _complete_disk(transaction: VolumeTransaction, key: str, value: str) -> str:
+    """Add what a user may omit from the value of a disk or a CD/DVD drive. Raises ValueError."""
+    properties = split_properties(value, "file")
+    storage, _, name = volume_of(value).partition(":")
+
     if name == "cloudinit":
         is_directory = transaction.storages.find(storage).kind == "dir"
-        return f"{editing.seed_volume(storage, is_directory, transaction.guest.vmid)},media=cdrom"
+        seed = editing.seed_volume(storage, is_directory, transaction.guest.vmid)
+        return f"{seed},media=cdrom"
+
     if _NEW_VOLUME.fullmatch(volume_of(value)):
-        require_match("raw|qcow2", given.get("format", "raw"))
-        if not (editing.parse_size(name) or key in _STATES or "import-from" in given):
+        require_match("raw|qcow2", properties.get("format", "raw"))
+        size = editing.parse_size(name)
+        if not size and key not in _STATE_DISKS and "import-from" not in properties:
             raise ValueError("a new disk needs a size, or import-from")
-        return ",".join([value, *("=".join(one) for one in _STATES.get(key, {}).items() if one[0] not in given)])
-    return f"{value},media=cdrom" if "media" not in given and (value == "none" or name.endswith(".iso")) else value
+        defaults = _STATE_DISKS.get(key, {})
+        missing = [f"{option}={default}" for option, default in defaults.items() if option not in properties]
+        return ",".join([value, *missing])
+
+    looks_like_cdrom = value == "none" or name.endswith(".iso")
+    if looks_like_cdrom and "media" not in properties:
+        return f"{value},media=cdrom"
+    return value
 
 
 def _parse(vmid: int, text: str, changes: Settings, doing: str) -> Machine:
+    """Return the hardware that a VM would have after the changes. Raises UsageError and ConfigRefused."""
     try:
         return parse_machine(vmid, editing.edit_text(text, changes), doing=doing)
     except ValueError as error:
@@ -146,119 +195,221 @@ def _parse(vmid: int, text: str, changes: Settings, doing: str) -> Machine:
 
 
 async def _check(
-    transaction: VolumeTransaction, old: Mapping[str, str], changes: Settings, machine: Machine, new: Settings
+    transaction: VolumeTransaction,
+    old_keys: Mapping[str, str],
+    changes: Settings,
+    machine: Machine,
+    to_create: Settings,
 ) -> None:
-    """Raise ClientError if valid settings would harm the guest or another one."""
-    host, vmid = transaction.host, transaction.guest.vmid
-    volumes, has_ha = transaction.storages.volumes(machine.disks), await tree.read_ha_settings(host.cluster, vmid)
-    volumes |= {
-        key: transaction.storages.volume(one)
-        for key, one in changes.items()
-        if one and UNUSED_KEY.fullmatch(key) and key not in new
-    }
+    """Raise ClientError if valid settings would harm this VM or another guest.
+
+    machine:   the VM's hardware after the changes.
+    to_create: the changes whose volumes do not exist yet.
+    """
+    host = transaction.host
+    vmid = transaction.guest.vmid
+    volumes = transaction.storages.volumes(machine.disks)
+    has_ha = bool(await tree.read_ha_settings(host.cluster, vmid))
+    for key, value in changes.items():
+        if value and UNUSED_KEY.fullmatch(key) and key not in to_create:
+            volumes[key] = transaction.storages.volume(value)
+
     for key, volume in volumes.items():
-        if key not in changes or key in new or str(volume) == volume_of(old.get(key, "")):
+        if key not in changes or key in to_create:
             continue
-        if volume.owner != vmid and (volume.owner or not ((disk := machine.disk(key)) and disk.read_only)):
-            hint = f"copy it with {key}={volume.storage.name}:0,import-from={volume}"
-            raise ConfigRefused(f"{key}: the volume {volume} does not belong to VM {vmid}", hint)
-        await asyncio.to_thread(host.volumes.activate, volume)
-    if has_ha and (obstacles := find_cached_disks(machine, volumes)):
-        raise ConfigRefused(f"VM {vmid} is an HA guest, so {'; '.join(obstacles)}")
-    if is_set({"template": changes.get("template") or "0"}, "template") and (has_ha or host.running(vmid)):
-        words = "ha remove" if has_ha else "guest shutdown"
-        raise Conflict("a template cannot be running or be an HA guest", f"first run `clusterctl {words} {vmid}`")
+        if str(volume) != volume_of(old_keys.get(key, "")):
+            _require_attachable(vmid, machine, key, volume)
+            await asyncio.to_thread(host.volumes.activate, volume)
+
+    if has_ha:
+        obstacles = find_cached_disks(machine, volumes)
+        if obstacles:
+            raise ConfigRefused(f"VM {vmid} is an HA guest, so {'; '.join(obstacles)}")
+
+    becomes_template = is_set({"template": changes.get("template") or "0"}, "template")
+    if becomes_template and (has_ha or host.running(vmid)):
+        command = "ha remove" if has_ha else "guest shutdown"
+        raise Conflict("a template cannot be running or be an HA guest", f"first run `clusterctl {command} {vmid}`")
+
+    await _check_unused_volumes(host, vmid, old_keys, changes)
+    await _check_failover(transaction, machine, has_ha)
+
+
+def _require_attachable(vmid: int, machine: Machine, key: str, volume: Volume) -> None:
+    """Raise ConfigRefused unless a volume is the VM's own, or has no owner and is attached read-only."""
+    if volume.owner == vmid:
+        return
+    if not volume.owner:
+        disk = machine.disk(key)
+        if disk and disk.read_only:
+            return
+
+    hint = f"copy it with {key}={volume.storage.name}:0,import-from={volume}"
+    raise ConfigRefused(f"{key}: the volume {volume} does not belong to VM {vmid}", hint)
+
+
+async def _check_unused_volumes(host: Host, vmid: int, old_keys: Mapping[str, str], changes: Settings) -> None:
+    """Raise Conflict if an existing `unusedN` is changed while the VM still uses its volume, or is on hold."""
     instance = host.running(vmid)
-    for key in (key for key in changes if UNUSED_KEY.fullmatch(key) and key in old):
-        if instance and f":{old[key].partition(':')[2]}" in instance.text:  # its storage may have been renamed
+    for key in changes:
+        if not UNUSED_KEY.fullmatch(key) or key not in old_keys:
+            continue
+        name = old_keys[key].partition(":")[2]  # without its storage, which may have been renamed
+        if instance and f":{name}" in instance.text:
             raise Conflict(f"{key}: the VM uses that volume until its next start", "shut it down first")
         await tree.require_released(host.cluster, vmid)
-    await _check_standby(transaction, machine, bool(has_ha))
 
 
-async def _check_standby(transaction: VolumeTransaction, machine: Machine, has_ha: bool) -> None:
-    """Raise Conflict, or warn, if other local disks would keep other nodes from taking a guest over."""
-    host, vmid, old = transaction.host, transaction.guest.vmid, transaction.guest.keys
-    local, replica_nodes = (
-        transaction.storages.local_volumes(machine.disks),
-        await tree.read_replica_nodes(host.cluster, vmid),
-    )
-    added = [key for key, volume in local.items() if str(volume) != volume_of(old.get(key, ""))]
+async def _check_failover(transaction: VolumeTransaction, machine: Machine, has_ha: bool) -> None:
+    """Raise Conflict, or warn, if a change of a VM's local disks would keep other nodes from recovering the VM."""
+    host = transaction.host
+    guest = transaction.guest
+    vmid = guest.vmid
+    old_keys = guest.keys
+    local_volumes = transaction.storages.local_volumes(machine.disks)
+    replica_nodes = await tree.read_replica_nodes(host.cluster, vmid)
+
+    added = [key for key, volume in local_volumes.items() if str(volume) != volume_of(old_keys.get(key, ""))]
     if added and has_ha and not replica_nodes:
         text = f"VM {vmid} is an HA guest, and {added[0]} would be neither on shared storage nor replicated"
         raise Conflict(text, f"choose shared storage, or first run `clusterctl ha remove {vmid}`")
+
     if replica_nodes and host.running(vmid):
         with suppress(ConfigRefused):
-            if local != transaction.storages.local_volumes(parse_machine(vmid, transaction.guest.text).disks):
+            old_disks = parse_machine(vmid, guest.text).disks
+            if local_volumes != transaction.storages.local_volumes(old_disks):
                 await transaction.activity.warn("replication stops until the VM is shut down and started")
 
 
 async def _create_volume(transaction: VolumeTransaction, key: str, value: str, file_size: int | None) -> str:
-    """Create and fill the volume for a value such as `local:32,ssd=1`. Return the value for the guest's file."""
-    host, activity, given = transaction.host, transaction.activity, split_properties(value, "file")
-    storage, _, wanted = volume_of(value).partition(":")
-    size, source, paths = editing.parse_size(wanted), None, host.paths
+    """Create and fill the volume for a value such as `local:32,ssd=1`. Return the value for the VM's file.
+
+    file_size: the size in bytes of the file from which the caller fills the volume, or None.
+    """
+    host = transaction.host
+    activity = transaction.activity
+    properties = split_properties(value, "file")
+    storage, _, size_text = volume_of(value).partition(":")
+    size = editing.parse_size(size_text)
+
     with ExitStack() as opened:
-        if "import-from" in given and file_size is None:
-            examine = partial(image_import.examine_volume, paths, await _find_source(transaction, given["import-from"]))
-            source = await activity.run("reading the image", partial(examine, f"{activity.vmid}-from", opened))
-        needed = -(-(source.size if source else file_size or 0) >> 20) << 20
+        source = None
+        content_size = file_size or 0
+        if "import-from" in properties and file_size is None:
+            source_volume = await _find_source(transaction, properties["import-from"])
+            examine = partial(image_import.examine_volume, host.paths, source_volume, f"{activity.vmid}-from", opened)
+            source = await activity.run("reading the image", examine)
+            content_size = source.size
+
+        needed = (content_size + _MIB - 1) // _MIB * _MIB
         if 0 < size < needed:
             raise UsageError(f"{key}: the image needs a disk of {format_size(needed)}", "use the size 0")
-        disk = parse_disk(key, editing.with_volume(value, "new:volume")) if key in _STATES else None
-        size = max(needed, (disk.window or _TPM_SIZE) if disk else size)
-        volume = await transaction.create(storage, size, "raw" if disk else given.get("format", "qcow2"))
+
+        # The EFI variables and the TPM's state have a fixed size and format, whatever the user has asked for.
+        state_disk = None
+        image_format = properties.get("format", "qcow2")
+        if key in _STATE_DISKS:
+            state_disk = parse_disk(key, editing.with_volume(value, "new:volume"))
+            size = state_disk.window or _TPM_SIZE
+            image_format = "raw"
+
+        size = max(needed, size)
+        volume = await transaction.create(storage, size, image_format)
+
+        call = activity.caller.call
         if source is not None:
-            await activity.run("importing", partial(image_import.write_image, paths, source, volume, size))
-        elif file_size is not None and (call := activity.caller.call):
+            await activity.run("importing", partial(image_import.write_image, host.paths, source, volume, size))
+        elif file_size is not None and call:
             await call.send("fill", key=key, volume=str(volume), size=size)
             await activity.wait_for(call, "filled")
-        elif disk is not None:
-            firmware = Firmware(disk.version == "4m", False, disk.has_keys)
-            content = await asyncio.to_thread(media.read_variables, firmware) if key == EFI_DISK else bytes(size)
-            await asyncio.to_thread(host.volumes.overwrite, volume, content)
+        elif state_disk is not None:
+            await _write_initial_state(host, state_disk, volume, size)
+
     await activity.step(f"created {volume}: {format_size(size)}")
-    return (
-        str(volume)
-        if UNUSED_KEY.fullmatch(key)
-        else editing.with_volume(value, volume, size=editing.size_property(size))
-    )
+    if UNUSED_KEY.fullmatch(key):
+        return str(volume)
+    return editing.with_volume(value, volume, size=editing.size_property(size))
+
+
+async def _write_initial_state(host: Host, disk: Disk, volume: Volume, size: int) -> None:
+    """Fill a new volume with the firmware's default EFI variables, or with `size` zero bytes for a TPM."""
+    if disk.key == EFI_DISK:
+        firmware = Firmware(is_large=disk.version == "4m", has_smm=False, has_keys=disk.has_keys)
+        content = await asyncio.to_thread(media.read_variables, firmware)
+    else:
+        content = bytes(size)
+    await asyncio.to_thread(host.volumes.overwrite, volume, content)
 
 
 async def _find_source(transaction: VolumeTransaction, name: str) -> Volume:
-    """Return the volume that `import-from` names. Raises Conflict if its guest could write to it meanwhile."""
-    volume, reports = transaction.storages.importable(name), (await read_reports(transaction.host.cluster)).values()
-    if any(one.guests.get(volume.owner, GuestState()).state != "stopped" for one in reports):
-        hint = f"shut it down, or import from a copy: clusterctl guest clone {volume.owner}"
-        raise Conflict(f"{volume} cannot be imported while VM {volume.owner} is running", hint)
+    """Return the volume that `import-from` names. Raises Conflict if its owner could write to it during the import."""
+    volume = transaction.storages.importable(name)
+    reports = await read_reports(transaction.host.cluster)
+    for report in reports.values():
+        owner = report.guests.get(volume.owner, GuestState())
+        if owner.state != "stopped":
+            hint = f"shut it down, or import from a copy: clusterctl guest clone {volume.owner}"
+            raise Conflict(f"{volume} cannot be imported while VM {volume.owner} is running", hint)
     return volume
 
 
-def _keep_detached(transaction: VolumeTransaction, old: Mapping[str, str], changes: dict[str, str | None]) -> None:
-    """Add changes that list the detached volumes as unused, and no longer list the attached ones so."""
-    now = {key: volume_of(value) for key, value in {**old, **changes}.items() if value}
-    attached = {name for key, name in now.items() if VOLUME_KEY.fullmatch(key)}
-    changes |= {key: None for key, name in now.items() if UNUSED_KEY.fullmatch(key) and name in attached}
-    for key in (key for key in list(changes) if VOLUME_KEY.fullmatch(key) and key in old):
-        name = volume_of(old[key])
-        if (
-            name not in now.values()
-            and f"-{transaction.guest.vmid}-" in name
-            and not re.search("cloudinit|:iso/", name)
-        ):
-            changes[editing.free_unused_key({*old, *changes})] = name
+def _keep_detached(transaction: VolumeTransaction, old_keys: Mapping[str, str], changes: dict[str, str | None]) -> None:
+    """Extend `changes`: a volume that gets attached loses its key `unusedN`, and one that gets detached gains one."""
+    new_keys = {**old_keys, **changes}
+    volume_names = {key: volume_of(value) for key, value in new_keys.items() if value}
+
+    attached = {name for key, name in volume_names.items() if VOLUME_KEY.fullmatch(key)}
+    for key, name in volume_names.items():
+        if UNUSED_KEY.fullmatch(key) and name in attached:
+            changes[key] = None
+
+    for key in list(changes):
+        if not VOLUME_KEY.fullmatch(key) or key not in old_keys:
+            continue
+        name = volume_of(old_keys[key])
+        is_still_listed = name in volume_names.values()
+        is_own_disk = f"-{transaction.guest.vmid}-" in name and not re.search("cloudinit|:iso/", name)
+        if is_own_disk and not is_still_listed:
+            unused_key = editing.free_unused_key({*old_keys, *changes})
+            changes[unused_key] = name
 
 
-def _find_doomed(transaction: VolumeTransaction, old: Mapping[str, str], changes: Settings) -> list[Volume]:
-    """Return the guest's volumes whose key `unusedN` is removed."""
-    keys = (key for key, value in changes.items() if value is None and UNUSED_KEY.fullmatch(key) and key in old)
-    return [volume for key in keys if (volume := transaction.storages.volume(old[key])).owner == transaction.guest.vmid]
+def _find_removed_volumes(
+    transaction: VolumeTransaction, old_keys: Mapping[str, str], changes: Settings
+) -> list[Volume]:
+    """Return the VM's own volumes whose key `unusedN` is removed."""
+    removed = []
+    for key, value in changes.items():
+        if value is None and UNUSED_KEY.fullmatch(key) and key in old_keys:
+            volume = transaction.storages.volume(old_keys[key])
+            if volume.owner == transaction.guest.vmid:
+                removed.append(volume)
+    return removed
+
+
+async def _warn_if_unbootable(transaction: VolumeTransaction, text: str, settings: Settings) -> None:
+    """Warn if a new boot order names missing devices, or if this node could not start the configuration `text`."""
+    activity = transaction.activity
+    machine = parse_machine(transaction.guest.vmid, text)
+
+    if "boot" in settings or "bootdisk" in settings:
+        keys = read_keys(text)
+        missing = [device for device in machine.boot if device not in keys]
+        if missing:
+            await activity.warn(f"the VM cannot boot from {', '.join(missing)[:80]}: it has no such device")
+
+    try:
+        await asyncio.to_thread(check_machine, transaction.host, machine, transaction.storages)
+    except ClientError as error:
+        hint = f" ({error.hint})" if error.hint else ""
+        await activity.warn(f"the VM cannot start yet: {error.message}{hint}")
 
 
 async def _eject(vmid: int, instance: Instance, keys: Mapping[str, str]) -> None:
-    """Take the CDs out of a running guest's drives that are empty according to `keys`."""
+    """Eject the images from those CD/DVD drives of a running VM that `keys` sets to `none`."""
     for disk in parse_machine(vmid, instance.text).disks:
-        if disk.cdrom and (disk.volume or disk.seed) and volume_of(keys.get(disk.key, "")) == "none":
+        is_loaded_drive = disk.cdrom and (disk.volume or disk.seed)
+        if is_loaded_drive and volume_of(keys.get(disk.key, "")) == "none":
             await instance.execute("eject", {"id": f"disk-{disk.key}", "force": True})
             await instance.attempt("blockdev-del", {"node-name": disk.key})
             instance.amend(editing.edit_text(instance.text, {disk.key: keys[disk.key]}))

@@ -1,9 +1,9 @@
-"""Copies the disks of a guest to other volumes of this node, as they are at one moment.
+"""Makes a point-in-time copy of a VM's disks on other volumes of this node.
 
-A mirror fills the targets in the background, so a broken target never fails the guest's writes. These are slowed only
-if the mirror cannot catch up (throttling.py). The moment is the end of the copy.
-A second QEMU exports the targets, and the
-guest's own QEMU loses all access to them when that one ends.
+A mirror fills the targets in the background, so a broken target never fails the VM's writes. The writes are slowed only
+if the mirror cannot catch up (transfer/throttling.py). The targets have the disks' content at the end of the copy.
+
+A second QEMU exports the targets. When it exits, the VM's own QEMU loses all access to them.
 """
 
 from __future__ import annotations
@@ -33,40 +33,55 @@ from guests.service.transfer.dirty_bitmaps import tracked_keys
 from guests.service.transfer.disk_transfer import Sender, start_exports
 from guests.service.transfer.throttling import Pacer, restore_speed
 
-_MAX_FREEZE, _MAX_PAUSE = 60.0, 10.0  # seconds to copy what a freeze has flushed, and for the last blocks
-_SPARE, _SPARE_INTERVAL = 256 << 20, 0.05  # bytes that a copy leaves free on its storage; seconds between two checks
+_MAX_FREEZE = 60.0  # seconds to copy what a freeze has flushed
+_MAX_PAUSE = 10.0  # seconds to copy the last blocks
+_MIN_FREE_SPACE = 256 << 20  # bytes that a copy leaves free on its storage
+_FREE_SPACE_INTERVAL = 0.05  # seconds between two checks of the free space
 
 
 def current_keys(guest: Guest, instance: Instance | None) -> dict[str, str]:
-    """Return the keys of a guest's file, but with the disks that it really has if it is running."""
-    running = read_keys(instance.text) if instance else guest.keys
-    others = {key: value for key, value in guest.keys.items() if not VOLUME_KEY.fullmatch(key)}
-    for key, value in (item for item in running.items() if VOLUME_KEY.fullmatch(item[0])):
-        old, new = volume_of(value), volume_of(guest.keys.get(key, ""))
-        is_renamed = ":" in old and old.partition(":")[2] == new.partition(":")[2]  # by `storage rename`
-        others[key] = value.replace(old, new) if is_renamed else value
-    return others
+    """Return the keys of a VM's configuration. If the VM is running, its disks are those that its QEMU is using."""
+    keys_in_use = read_keys(instance.text) if instance else guest.keys
+    keys = {key: value for key, value in guest.keys.items() if not VOLUME_KEY.fullmatch(key)}
+    for key, value in keys_in_use.items():
+        if not VOLUME_KEY.fullmatch(key):
+            continue
+
+        # After `storage rename`, only the configuration file has the storage's new name.
+        in_use = volume_of(value)
+        configured = volume_of(guest.keys.get(key, ""))
+        has_same_name = ":" in in_use and in_use.partition(":")[2] == configured.partition(":")[2]
+        keys[key] = value.replace(in_use, configured) if has_same_name else value
+    return keys
 
 
 @asynccontextmanager
 async def frozen(activity: Activity, instance: Instance, *, wanted: bool = True) -> AsyncIterator[bool]:
-    """Let a running guest's agent freeze its file systems during the block, and yield True if it has."""
-    has_agent = wanted and instance.status == "running" and parse_machine(activity.vmid, instance.text).agent
+    """Have the guest agent freeze a running VM's file systems during the block. Yield True if they are frozen.
+
+    Afterwards the file systems are thawed, and the VM is resumed if the block has paused it with `quiescing.HELD`.
+
+    wanted: False to skip the freeze.
+    """
+    should_freeze = wanted and instance.status == "running" and parse_machine(activity.vmid, instance.text).agent
     async with instance.holding:
         try:
-            is_frozen = has_agent and await asyncio.to_thread(quiescing.freeze, instance.folder)
-            if has_agent and not is_frozen:
-                await activity.warn(
-                    "the guest agent did not freeze the file systems: the copy is only crash-consistent"
-                )
+            is_frozen = False
+            if should_freeze:
+                is_frozen = await asyncio.to_thread(quiescing.freeze, instance.folder)
+                if not is_frozen:
+                    await activity.warn(
+                        "the guest agent did not freeze the file systems: the copy is only crash-consistent"
+                    )
             yield is_frozen
         finally:
-            if not await asyncio.to_thread(quiescing.release, instance.folder):
+            is_released = await asyncio.to_thread(quiescing.release, instance.folder)
+            if not is_released:
                 await activity.warn("the VM has not confirmed that it has resumed; clusterd will retry")
 
 
 async def measure(host: Host, volume: Volume) -> int:
-    """Return the size of a volume in bytes, as a guest sees it."""
+    """Return the size of a volume in bytes, as a VM sees it."""
 
     def read() -> int:
         with closing(host.volumes.open(volume, direct=False, read_only=True)) as image:
@@ -78,72 +93,106 @@ async def measure(host: Host, volume: Volume) -> int:
 async def copy_volumes(
     host: Host, activity: Activity, sources: Mapping[str, Volume], targets: Mapping[str, Volume], guest: Instance | None
 ) -> bool:
-    """Copy volumes to new ones that are at least as large. Return False if the copy is like one after a power cut.
+    """Copy volumes to new ones that are at least as large. Return False if the copy is only crash-consistent.
 
-    sources, targets: by the key of each disk.
-    guest:            the QEMU that is using the sources, if any.
+    sources, targets: disk key -> volume.
+    guest:            the QEMU that is using the sources, or None if the VM is off.
+
+    Raises ClientError and OSError.
     """
     if not targets:
         return True
-    sizes = {key: await measure(host, volume) for key, volume in sources.items()}
-    sized = {key: replace(volume, window=sizes[key]) for key, volume in targets.items()}  # LVM rounds sizes up
-    opening = {key: partial(host.volumes.open, volume, direct=False) for key, volume in sized.items()}
-    async with host.launcher.launch_helper(f"{activity.vmid}-to", opening) as receiver:
-        with sockets.listen(path := str(receiver.folder / "nbd"), 0o600) as listener:
+
+    # LVM rounds sizes up, so each target is limited to the size of its source.
+    sizes = {key: await measure(host, source) for key, source in sources.items()}
+    limited = {key: replace(target, window=sizes[key]) for key, target in targets.items()}
+    target_openers = {key: partial(host.volumes.open, target, direct=False) for key, target in limited.items()}
+    source_openers = {
+        key: partial(host.volumes.open, source, direct=False, read_only=True) for key, source in sources.items()
+    }
+    target_files = [target for target in targets.values() if target.storage.kind == "dir"]
+
+    async with host.launcher.launch_helper(f"{activity.vmid}-to", target_openers) as receiver:
+        nbd_socket = str(receiver.folder / "nbd")
+        with sockets.listen(nbd_socket, 0o600) as listener:
             await start_exports(receiver, targets, listener, encrypted=False)
-        reading = {key: partial(host.volumes.open, one, direct=False, read_only=True) for key, one in sources.items()}
-        sender = Sender(guest or await host.launcher.launch_disks(activity.vmid, reading), activity)
-        watching = host.spawn(_keep_room(host, sender, [one for one in targets.values() if one.storage.kind == "dir"]))
+
+        # If the VM is off, a temporary QEMU reads the sources.
+        reader = guest or await host.launcher.launch_disks(activity.vmid, source_openers)
+        sender = Sender(reader, activity)
+        space_watcher = host.spawn(_watch_free_space(host, sender, target_files))
         try:
-            await sender.attach_local(targets, path)
-            is_clean = await _mirror(sender, targets)
+            await sender.attach_local(targets, nbd_socket)
+            was_frozen = await _mirror(sender, targets)
         except ClientError:
-            receiver.process.send(signal.SIGKILL)  # it would wait for a storage that hangs, to flush what nobody needs
+            # Otherwise, the receiver could wait for a hanging storage, to flush data that nobody needs.
+            receiver.process.send(signal.SIGKILL)
             raise
         finally:
-            watching.cancel()
-            await (sender.close() if guest else sender.instance.quit())
+            space_watcher.cancel()
+            if guest:
+                await sender.close()
+            else:
+                await sender.instance.quit()
             sender.disconnect()
-    for volume in targets.values():
-        await host.storage_work.step(volume.storage, activity, "flushing", partial(host.volumes.sync, volume))
-    return is_clean or guest is None
+
+    for target in targets.values():
+        await host.storage_work.step(target.storage, activity, "flushing", partial(host.volumes.sync, target))
+    return was_frozen or guest is None
 
 
-async def _keep_room(host: Host, sender: Sender, files: list[Volume]) -> None:
-    """End a copy before it fills a file system. The guests there would be paused, and it may be the host's own."""
+async def _watch_free_space(host: Host, sender: Sender, files: list[Volume]) -> None:
+    """Abort a copy before it fills a file system. That would pause the VMs there, and it may be the host's own."""
     while files:
         for volume in files:
             with suppress(ClientError, OSError):  # the copy fails by itself
-                if await asyncio.to_thread(host.volumes.free_space, volume) < _SPARE:
-                    text = f"storage {volume.storage.name} is almost full: a copy must leave {format_size(_SPARE)} free"
+                free_space = await asyncio.to_thread(host.volumes.free_space, volume)
+                if free_space < _MIN_FREE_SPACE:
+                    reserve = format_size(_MIN_FREE_SPACE)
+                    text = f"storage {volume.storage.name} is almost full: a copy must leave {reserve} free"
                     sender.fail(Failed(text, "free up space there, such as in `dump`, or choose another storage"))
                     return
-        await asyncio.sleep(_SPARE_INTERVAL)
+        await asyncio.sleep(_FREE_SPACE_INTERVAL)
 
 
 @contextmanager
 def _within(sender: Sender, seconds: float | None) -> Iterator[None]:
-    """End a copy if the block takes too long. A timeout would not do: QEMU itself may be waiting for the target."""
-    late = Failed(f"the storage has not written the last blocks within {seconds or 0:g} s")
-    timer = seconds and asyncio.get_running_loop().call_later(seconds, sender.fail, late)
+    """Abort a copy if the block takes longer than `seconds`. None means no limit.
+
+    `asyncio.timeout` would not be enough, because QEMU itself may be waiting for the target.
+    """
+    if not seconds:
+        yield
+        return
+
+    too_late = Failed(f"the storage has not written the last blocks within {seconds:g} s")
+    timer = asyncio.get_running_loop().call_later(seconds, sender.fail, too_late)
     try:
         yield
     finally:
-        if timer:
-            timer.cancel()
+        timer.cancel()
 
 
 async def _mirror(sender: Sender, targets: Mapping[str, Volume]) -> bool:
-    instance, tracked, pacer = sender.instance, tracked_keys(targets), Pacer(sender.instance, sender.activity)
+    """Mirror the disks to their targets. Return True if the VM's file systems were frozen at the end."""
+    instance = sender.instance
+    tracked = tracked_keys(targets)
+    pacer = Pacer(instance, sender.activity)
     await sender.mirror({key: key for key in tracked}, pacer=pacer)
-    is_running, is_fast = instance.status == "running", await restore_speed(instance)  # a freeze flushes its cache
+
+    is_running = instance.status == "running"
+    was_throttled = await restore_speed(instance)  # a freeze flushes the VM's cache, which must not be slowed
     async with frozen(sender.activity, instance) as is_frozen:
         with _within(sender, _MAX_FREEZE if is_frozen else None):
             await sender.wait_for_jobs("ready", pacer)
+
         with _within(sender, _MAX_PAUSE if is_running else None):
-            if is_running and (is_fast or len(targets) > 1):  # the mirrors end one after another
+            # Pause a VM that writes faster than the mirror, or that has several disks: mirrors end one after another.
+            if is_running and (was_throttled or len(targets) > 1):
                 (instance.folder / quiescing.HELD).touch()
                 await instance.execute("stop")
+
+            # The EFI variables and the TPM's state are small, so they are only copied now.
             await sender.mirror({key: key for key in targets if key not in tracked})
             await sender.finish_mirrors()
     return is_frozen

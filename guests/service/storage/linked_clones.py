@@ -15,25 +15,41 @@ from guests.service.host import Host
 async def require_no_clones(host: Host, guest: tree.Guest, done: str, *, only_local: bool = False) -> None:
     """Raise Conflict if other guests depend on the volumes of a guest of this node.
 
-    A clone on a local storage became independent when it was copied to another node, although its name has stayed.
+    A clone on a local storage becomes independent when it is copied to another node, although its volumes keep their
+    names.
 
     done:       a participle such as `destroyed`, for the message.
     only_local: True to ignore the volumes on shared storages.
     """
-    cluster, storages, clones = host.cluster, await host.read_storages(), set()
-    bases = tuple(f"{storage}:{name}/" for storage, name in list_volumes(guest.text) if f"/{guest.vmid}/" in f"/{name}")
-    for other in await tree.read_guests(cluster, await tree.read_owners(cluster)) if bases else ():
-        for name in (name for name in map(":".join, list_volumes(other.text)) if name.startswith(bases)):
-            if _is_shared(storages, name.partition(":")[0]):
-                clones |= set() if only_local else {other.vmid}
-            elif other.node == guest.node and await asyncio.to_thread(_may_be_linked, host, storages, name):
+    storages = await host.read_storages()
+
+    # The name of a linked clone's volume starts with its base, as in `local:100/vm-100-disk-0.qcow2/101/...`.
+    prefixes = tuple(
+        f"{storage}:{name}/" for storage, name in list_volumes(guest.text) if f"/{guest.vmid}/" in f"/{name}"
+    )
+    if not prefixes:
+        return
+
+    clones = set()
+    owners = await tree.read_owners(host.cluster)
+    for other in await tree.read_guests(host.cluster, owners):
+        for storage, name in list_volumes(other.text):
+            full_name = f"{storage}:{name}"
+            if not full_name.startswith(prefixes):
+                continue
+            if _is_shared(storages, storage):
+                if not only_local:
+                    clones.add(other.vmid)
+            elif other.node == guest.node and await asyncio.to_thread(_may_be_linked, host, storages, full_name):
                 clones.add(other.vmid)
+
     if clones:
         text = f"VM {guest.vmid} cannot be {done}: it has linked clones ({label_list('VM', sorted(clones))})"
         raise Conflict(text, f"to get an independent copy of it, run `clusterctl guest clone {guest.vmid} --full`")
 
 
 def _is_shared(storages: Storages, name: str) -> bool:
+    """Return True if a storage is shared, or if this node cannot tell."""
     try:
         return storages.find(name).shared
     except ConfigRefused:
@@ -41,6 +57,7 @@ def _is_shared(storages: Storages, name: str) -> bool:
 
 
 def _may_be_linked(host: Host, storages: Storages, name: str) -> bool:
+    """Return True if the volume `STORAGE:NAME` still depends on its base, or if this node cannot tell."""
     try:
         return host.volumes.is_linked(storages.volume(name))
     except (ClientError, OSError):
