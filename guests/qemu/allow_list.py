@@ -1,4 +1,4 @@
-"""Stores this host's allow list: the locations ("places") in which root permits guest volumes.
+"""Stores this host's allow list: the locations in which root permits guest volumes.
 
 Unprivileged users can change storage.cfg, so a storage works only if its location is in this list. The file has one
 location per line: a directory path without symbolic links, `lvm:GROUP` or `zfs:DATASET`.
@@ -25,7 +25,7 @@ _STANDARD = re.compile(
 )
 """The directories that belong to the system and its users. Others, such as /srv, /mnt or /tank, are for data."""
 _FOR_DATA = re.compile(r"/(home/[^/]+/|opt/[^/]+($|/)|var/lib/(vz|libvirt/images)($|/))")
-"""The places within them where volumes are usual."""
+"""The locations within them where volumes are usual."""
 
 
 def resolve_location(text: str) -> str:
@@ -33,10 +33,14 @@ def resolve_location(text: str) -> str:
 
     This call blocks. Raises ConfigRefused if the location is invalid.
     """
-    place = os.path.realpath(text) if text.startswith("/") and _LOCATION.fullmatch(text) else text
-    if not _LOCATION.fullmatch(place):
+    location = text
+    if text.startswith("/") and _LOCATION.fullmatch(text):
+        location = os.path.realpath(text)
+
+    # The target of a symbolic link must be valid too.
+    if not _LOCATION.fullmatch(location):
         raise ConfigRefused(f"{text[:80]!r} is neither an absolute path, nor lvm:GROUP, nor zfs:DATASET")
-    return place
+    return location
 
 
 def location_of(storage: Storage) -> str:
@@ -54,9 +58,13 @@ def is_dangerous(place: str) -> bool:
     Volumes are unsafe there: either the host's own programs read files from such a directory, or any user can write
     to it.
     """
-    path, home = PurePath(place), pwd.getpwuid(0).pw_dir
+    path = PurePath(place)
+    root_home = pwd.getpwuid(0).pw_dir
+
     is_standard = bool(_STANDARD.match(place)) and not _FOR_DATA.match(place)
-    return is_standard or (home != "/" and path.is_relative_to(home)) or any(part[0] == "." for part in path.parts)
+    is_in_root_home = root_home != "/" and path.is_relative_to(root_home)
+    is_hidden = any(part[0] == "." for part in path.parts)
+    return is_standard or is_in_root_home or is_hidden
 
 
 def advise(place: str) -> str:
@@ -71,10 +79,11 @@ def read_allowed(path: Path) -> list[str]:
 
     Raises ConfigRefused if other users can modify the file or its directory. Raises OSError if it cannot be read.
     """
-    lines = read_list(path, "storage", (0, os.geteuid()))
-    return (
-        [resolve_location(LOCAL_DIRECTORY)] if lines is None else [line for line in lines if _LOCATION.fullmatch(line)]
-    )
+    trusted_owners = (0, os.geteuid())
+    lines = read_list(path, "storage", trusted_owners)
+    if lines is None:
+        return [resolve_location(LOCAL_DIRECTORY)]
+    return [line for line in lines if _LOCATION.fullmatch(line)]
 
 
 def write_allowed(path: Path, places: Iterable[str]) -> None:

@@ -1,4 +1,4 @@
-"""Validates QMP replies, because a guest may have compromised its QEMU process. Source: QEMU's QMP reference.
+"""Validates QMP replies, because a VM may have compromised its QEMU process. Source: QEMU's QMP reference.
 
 Only the fields listed in this module are passed on to clusterd-guests.
 """
@@ -20,7 +20,7 @@ def clean_text(text: str) -> str:
 _Name = Annotated[str, Field(pattern=r"^[\w#.-]{1,80}$")]
 _Text = Annotated[str, AfterValidator(clean_text)]
 _Count = Annotated[int, Field(ge=0, lt=1 << 56)]  # so that the sum for all disks fits into a message
-_FEW = Field(max_length=512)  # a guest has at most 57 disks, and each up to six block nodes
+_FEW = Field(max_length=512)  # a VM has at most 57 disks, and each up to six block nodes
 
 
 class _Status(TypedDict):
@@ -51,15 +51,31 @@ class _Descriptor(TypedDict, total=False):
 
 
 _Image = TypedDict(
-    "_Image", {"virtual-size": _Count, "backing-filename": NotRequired[_Text], "format-specific": NotRequired[_Format]}
+    "_Image",
+    {
+        "virtual-size": _Count,
+        "backing-filename": NotRequired[_Text],
+        "format-specific": NotRequired[_Format],
+    },
 )
 _Node = TypedDict(
     "_Node",
-    {"node-name": _Name, "ro": bool, "image": _Image, "dirty-bitmaps": NotRequired[Annotated[list[_Bitmap], _FEW]]},
+    {
+        "node-name": _Name,
+        "ro": bool,
+        "image": _Image,
+        "dirty-bitmaps": NotRequired[Annotated[list[_Bitmap], _FEW]],
+    },
 )
 _Job = TypedDict(
     "_Job",
-    {"id": _Name, "status": _Name, "error": NotRequired[_Text], "current-progress": _Count, "total-progress": _Count},
+    {
+        "id": _Name,
+        "status": _Name,
+        "error": NotRequired[_Text],
+        "current-progress": _Count,
+        "total-progress": _Count,
+    },
 )
 _Memory = TypedDict("_Memory", {"dirty-sync-count": _Count, "remaining": _Count, "total": _Count})
 _Migration = TypedDict("_Migration", {"status": _Name, "error-desc": _Text, "ram": _Memory}, total=False)
@@ -86,7 +102,9 @@ def check_answer(command: str, answer: object) -> Any:
 
     Raises ValueError if the reply does not match the schema.
     """
-    return _adapter(command).validate_python(answer, strict=True) if command in _SHAPES else None
+    if command not in _SHAPES:
+        return None
+    return _adapter(command).validate_python(answer, strict=True)
 
 
 @cache

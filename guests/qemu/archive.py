@@ -37,7 +37,7 @@ _MAX_TEXT, _PIECE = 256 << 10, 1 << 20  # bytes
 class Manifest(NamedTuple):
     """The content of `backup.json`.
 
-    uuid:      the guest's, which distinguishes it from others that had the same number.
+    uuid:      the guest's UUID, which distinguishes it from others that had the same ID.
     scheduled: True if the retention rules may remove it.
     frozen:    True if the guest was off, or its file systems were frozen.
     files:     the size of each image file in bytes, by the key of its disk.
@@ -134,7 +134,7 @@ class Archive:
         self._discard(f"{backup.name}{_PARTIAL}")
 
     def list_interrupted(self) -> set[int]:
-        """Return the guests that have a partial backup."""
+        """Return the IDs of the guests that have a partial backup."""
         names = (name.removesuffix(_PARTIAL) for name in self._list_names() if name.endswith(_PARTIAL))
         return {found.vmid for name in names if (found := parse_backup(self._storage, name))}
 

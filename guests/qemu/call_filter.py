@@ -13,27 +13,73 @@ import errno
 import os
 import socket
 import sys
+from typing import NamedTuple
 
 from clusterd.host import kernel
 from guests.qemu.bpf import AND, IF_EQUAL, LOAD_WORD, RETURN, program, step
 
-_NAMES = ("connect", "bind", "io_uring_setup", "sendto", "sendmsg", "sendmmsg", "fallocate", "ioctl")
-_NUMBERS = {"x86_64": (42, 49, 425, 44, 46, 307, 285, 16), "aarch64": (203, 200, 425, 206, 211, 269, 47, 29)}
-_KEEP_SIZE, _PUNCH_HOLE, _INSERT_RANGE = 1, 2, 32
-_FORBIDDEN = (  # a call is forbidden if these bits of this argument have this value
-    ("connect", 0, 0, 0),
-    ("bind", 0, 0, 0),
-    ("io_uring_setup", 0, 0, 0),  # its operations pass no filter; QEMU uses epoll instead
-    ("sendto", 3, socket.MSG_FASTOPEN, socket.MSG_FASTOPEN),  # this connects too
-    ("sendmsg", 2, socket.MSG_FASTOPEN, socket.MSG_FASTOPEN),
-    ("sendmmsg", 3, socket.MSG_FASTOPEN, socket.MSG_FASTOPEN),
-    ("fallocate", 1, _KEEP_SIZE | _PUNCH_HOLE, _KEEP_SIZE),
-    ("fallocate", 1, _INSERT_RANGE, _INSERT_RANGE),
-    *(("ioctl", 1, 0xFFFF, request) for request in (0x5828, 0x582A, 0x5839)),  # FS_IOC_RESVSP, RESVSP64, ZERO_RANGE
-    *(("ioctl", 1, 0xFFFF, request) for request in (0x54CA, 0x54CB, 0x8924)),  # TUNSETIFF, TUNSETPERSIST, SIOCSIFHWADDR
+_CALL_NUMBERS = {
+    "x86_64": {
+        "connect": 42,
+        "bind": 49,
+        "io_uring_setup": 425,
+        "sendto": 44,
+        "sendmsg": 46,
+        "sendmmsg": 307,
+        "fallocate": 285,
+        "ioctl": 16,
+    },
+    "aarch64": {
+        "connect": 203,
+        "bind": 200,
+        "io_uring_setup": 425,
+        "sendto": 206,
+        "sendmsg": 211,
+        "sendmmsg": 269,
+        "fallocate": 47,
+        "ioctl": 29,
+    },
+}
+
+# The modes of fallocate(2).
+_KEEP_SIZE = 1
+_PUNCH_HOLE = 2
+_INSERT_RANGE = 32
+
+# The layout of `struct seccomp_data`, in bytes.
+_CALL_OFFSET = 0
+_ARGUMENTS_OFFSET = 16
+_ARGUMENT_SIZE = 8
+
+_ALLOW = step(RETURN, 0x7FFF0000)  # SECCOMP_RET_ALLOW
+_REFUSE = step(RETURN, 0x00050000 | errno.EPERM)  # SECCOMP_RET_ERRNO
+
+
+class _Rule(NamedTuple):
+    """Forbids a system call if `arguments[argument] & mask == value`. With the defaults, that is always true."""
+
+    call: str
+    argument: int = 0
+    mask: int = 0
+    value: int = 0
+
+
+_FORBIDDEN = (
+    _Rule("connect"),
+    _Rule("bind"),
+    _Rule("io_uring_setup"),  # its operations pass no filter; QEMU uses epoll instead
+    _Rule("sendto", argument=3, mask=socket.MSG_FASTOPEN, value=socket.MSG_FASTOPEN),  # this connects too
+    _Rule("sendmsg", argument=2, mask=socket.MSG_FASTOPEN, value=socket.MSG_FASTOPEN),
+    _Rule("sendmmsg", argument=3, mask=socket.MSG_FASTOPEN, value=socket.MSG_FASTOPEN),
+    _Rule("fallocate", argument=1, mask=_KEEP_SIZE | _PUNCH_HOLE, value=_KEEP_SIZE),
+    _Rule("fallocate", argument=1, mask=_INSERT_RANGE, value=_INSERT_RANGE),
+    _Rule("ioctl", argument=1, mask=0xFFFF, value=0x5828),  # FS_IOC_RESVSP
+    _Rule("ioctl", argument=1, mask=0xFFFF, value=0x582A),  # FS_IOC_RESVSP64
+    _Rule("ioctl", argument=1, mask=0xFFFF, value=0x5839),  # FS_IOC_ZERO_RANGE
+    _Rule("ioctl", argument=1, mask=0xFFFF, value=0x54CA),  # TUNSETIFF
+    _Rule("ioctl", argument=1, mask=0xFFFF, value=0x54CB),  # TUNSETPERSIST
+    _Rule("ioctl", argument=1, mask=0xFFFF, value=0x8924),  # SIOCSIFHWADDR
 )
-_ALLOW, _REFUSE = step(RETURN, 0x7FFF0000), step(RETURN, 0x00050000 | errno.EPERM)
-_CALL, _ARGUMENTS = 0, 16  # offsets in `struct seccomp_data`
 
 
 def install_filter() -> None:
@@ -42,11 +88,25 @@ def install_filter() -> None:
     Do nothing on unsupported architectures. Calls through a secondary ABI, such as i386, are blocked by QEMU's own
     filter.
     """
-    if sys.maxsize < 1 << 32 or (numbers := _NUMBERS.get(os.uname().machine)) is None:
+    is_32_bit = sys.maxsize < 1 << 32
+    if is_32_bit:
         return
+    call_numbers = _CALL_NUMBERS.get(os.uname().machine)
+    if call_numbers is None:
+        return
+
+    # Both jumps lead to the first step of the next rule.
     steps = []
-    for name, argument, bits, value in _FORBIDDEN:
-        steps += [step(LOAD_WORD, _CALL), step(IF_EQUAL, numbers[_NAMES.index(name)], 0, 4)]
-        steps += [step(LOAD_WORD, _ARGUMENTS + 8 * argument), step(AND, bits), step(IF_EQUAL, value, 0, 1), _REFUSE]
-    with program([*steps, _ALLOW]) as code:
+    for rule in _FORBIDDEN:
+        steps += [
+            step(LOAD_WORD, _CALL_OFFSET),
+            step(IF_EQUAL, call_numbers[rule.call], skip_if_false=4),
+            step(LOAD_WORD, _ARGUMENTS_OFFSET + _ARGUMENT_SIZE * rule.argument),
+            step(AND, rule.mask),
+            step(IF_EQUAL, rule.value, skip_if_false=1),
+            _REFUSE,
+        ]
+    steps.append(_ALLOW)
+
+    with program(steps) as code:
         kernel.filter_system_calls(code)

@@ -29,24 +29,30 @@ def pin_folder(path: Path, *, create: bool = False) -> Iterator[Path]:
 
     create: True to create any missing directories and flush them to disk.
     """
-    descriptor, reached = os.open("/", _PIN), Path("/")
+    descriptor = os.open("/", _PIN)
+    reached = Path("/")
     try:
         for part in path.parts[1:]:
-            if create and not os.path.lexists(name_of(descriptor) / part):
+            child = name_of(descriptor) / part
+            if create and not os.path.lexists(child):
                 with suppress(FileExistsError):
-                    (name_of(descriptor) / part).mkdir()
+                    child.mkdir()
                 sync_path(name_of(descriptor))
+
             try:
-                inner = os.open(name_of(descriptor) / part, _PIN | os.O_DIRECTORY)
+                child_descriptor = os.open(child, _PIN | os.O_DIRECTORY)
             except NotADirectoryError:
                 text = f"{reached / part} is a symbolic link, or not a directory"
                 raise ConfigRefused(text, "replace it with a directory or a bind mount") from None
+
             os.close(descriptor)
-            descriptor, reached = inner, reached / part
+            descriptor = child_descriptor
+            reached = reached / part
         yield name_of(descriptor)
     except OSError as error:
-        if error.filename and Path(error.filename).is_relative_to(name_of(descriptor)):
-            error.filename = str(reached / Path(error.filename).relative_to(name_of(descriptor)))
+        pinned = name_of(descriptor)
+        if error.filename and Path(error.filename).is_relative_to(pinned):
+            error.filename = str(reached / Path(error.filename).relative_to(pinned))
         raise
     finally:
         os.close(descriptor)
@@ -62,11 +68,13 @@ def pin_file(path: Path, *, device: bool = False) -> Iterator[Path]:
     device: open a block device in /dev instead.
     """
     with pin(path, follow=device) as pinned:
-        found = pinned.stat()
-        if not (stat.S_ISBLK if device else stat.S_ISREG)(found.st_mode):
-            text = "not a block device" if device else "not a regular file; symbolic links and devices are refused"
-            raise OSError(errno.EPERM, text, str(path))
-        if not device and found.st_nlink > 1 and not _is_own(path.parent.stat()):
+        status = pinned.stat()
+        if device:
+            if not stat.S_ISBLK(status.st_mode):
+                raise OSError(errno.EPERM, "not a block device", str(path))
+        elif not stat.S_ISREG(status.st_mode):
+            raise OSError(errno.EPERM, "not a regular file; symbolic links and devices are refused", str(path))
+        elif status.st_nlink > 1 and not _is_own(path.parent.stat()):
             raise OSError(errno.EPERM, "a hard link in a directory that another user can change", str(path))
         yield pinned
 
@@ -76,11 +84,17 @@ def is_private(pinned: Path) -> bool:
 
     Files on a network file system never qualify, because their server can report any owner.
     """
-    mount = Path(f"/proc/self/fdinfo/{pinned.name}").read_text().partition("mnt_id:")[2].split()[0]
+    descriptor_info = Path(f"/proc/self/fdinfo/{pinned.name}").read_text()
+    mount_id = descriptor_info.partition("mnt_id:")[2].split()[0]
+
+    # A line starts with the mount's ID. The type of its file system follows the separator (proc(5)).
     mounts = Path("/proc/self/mountinfo").read_text(errors="replace").split("\n")
-    kinds = [line.partition(" - ")[2].split()[0] for line in mounts if line.startswith(f"{mount} ")]
-    return _is_own(pinned.stat()) and any(kind in _LOCAL_SYSTEMS for kind in kinds)
+    file_systems = [line.partition(" - ")[2].split()[0] for line in mounts if line.startswith(f"{mount_id} ")]
+    is_local = any(file_system in _LOCAL_SYSTEMS for file_system in file_systems)
+
+    return _is_own(pinned.stat()) and is_local
 
 
-def _is_own(found: os.stat_result) -> bool:
-    return found.st_uid in (0, os.geteuid()) and not found.st_mode & 0o022
+def _is_own(status: os.stat_result) -> bool:
+    """Return True if a file belongs to root or this user, and neither its group nor others may write to it."""
+    return status.st_uid in (0, os.geteuid()) and not status.st_mode & 0o022

@@ -41,7 +41,9 @@ from guests.qemu.volumes import Volumes
 class Source(NamedTuple):
     """A disk image to import.
 
+    path:   the image's name in messages.
     pinned: the path from which to read the image. Other users cannot modify or replace the file that it refers to.
+    format: QEMU's name for the image's format; "" while it is unknown.
     size:   the image's virtual size in bytes.
     helper: a name for the QEMU that reads it; "" for one that is unique to this process.
     """
@@ -64,9 +66,11 @@ def find_paths(socket: str) -> HostPaths:
 
 
 def examine_volume(paths: HostPaths, volume: Volume, helper: str, opened: ExitStack) -> Source:
-    """Do as `examine_image` for a volume. A guest can forge a header, so the format of its disk is never guessed."""
+    """Like `examine_image`, but for a volume. A VM can forge a header, so the format of its disk is never guessed."""
     pinned = opened.enter_context(Volumes(paths).pin(replace(volume, base="")))
-    return _examine(paths, Source(str(volume), pinned, volume.format if volume.owner else "", 0, helper), opened)
+    known_format = volume.format if volume.owner else ""
+    source = Source(str(volume), pinned, known_format, size=0, helper=helper)
+    return _examine(paths, source, opened)
 
 
 def examine_image(paths: HostPaths, path: str, opened: ExitStack) -> Source:
@@ -74,25 +78,35 @@ def examine_image(paths: HostPaths, path: str, opened: ExitStack) -> Source:
 
     opened: an ExitStack that keeps the image open, so that the returned `pinned` path stays valid.
     """
-    return _examine(paths, Source(path, opened.enter_context(pin(path, follow=True)), "", 0), opened)
+    pinned = opened.enter_context(pin(path, follow=True))
+    return _examine(paths, Source(path, pinned, format="", size=0), opened)
 
 
 def _examine(paths: HostPaths, source: Source, opened: ExitStack) -> Source:
-    path, pinned = source.path, source.pinned
-    if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):  # it could get a backing file after the check
-        original, pinned = pinned, _create_draft(opened)
-        run_program("cp", "--sparse=always", original, pinned)
+    path = source.path
+    pinned = source.pinned
+
+    # Work on a private copy if another user could give the image a backing file after the check.
+    if stat.S_ISREG(pinned.stat().st_mode) and not is_private(pinned):
+        pinned = _create_private_file(opened)
+        run_program("cp", "--sparse=always", source.pinned, pinned)
+
     try:
-        detect = partial(call_within, PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
-        image_format = "raw" if source.format == "raw" else detect()
+        if source.format == "raw":
+            image_format = "raw"
+        else:
+            image_format = call_within(PROGRAM_TIMEOUT, partial(detect_format, pinned), f"cannot read {path}")
         if image_format == "raw" and not source.format and is_compressed(pinned):
             raise UsageError(f"{path} is compressed", "unpack it first")
-        size = measure_image(*_prepare_qemu(paths, source, opened), ImageFile(pinned, image_format))
+
+        launcher, helper = _prepare_qemu(paths, source, opened)
+        size = measure_image(launcher, helper, ImageFile(pinned, image_format))
     except NeedsOtherFile:
         hint = "if you trust it, first merge them with `qemu-img convert`"
         raise UsageError(f"{path} refers to other files", hint) from None
     except QemuRefused as error:
         raise Failed(f"cannot import {path}: {error.message}") from None
+
     if image_format == "qcow2" and is_truncated(pinned):
         raise UsageError(f"{path} is incomplete: some of its data is missing", "download or copy it again")
     return Source(path, pinned, image_format, size, source.helper)
@@ -102,23 +116,28 @@ def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> 
     """Write the image `source` to an empty volume of `size` bytes. Raises ClientError or OSError on failure."""
     try:
         with Volumes(paths).pin(volume) as target, ExitStack() as opened:
-            convert = partial(
-                convert_image, *_prepare_qemu(paths, source, opened), ImageFile(source.pinned, source.format)
-            )
+            launcher, helper = _prepare_qemu(paths, source, opened)
+            image = ImageFile(source.pinned, source.format)
             if volume.format == "raw" or is_private(target):
-                convert(ImageFile(target, volume.format))
+                convert_image(launcher, helper, image, ImageFile(target, volume.format))
                 return
-            run_program("qemu-img", "create", "-q", "-f", volume.format, transaction := _create_draft(opened), size)
-            convert(ImageFile(transaction, volume.format))
-            with transaction.open("rb") as reader, target.open("wb") as writer:
+
+            # Another user could change the volume's header before QEMU reads it. So QEMU writes to a private file.
+            private = _create_private_file(opened)
+            run_program("qemu-img", "create", "-q", "-f", volume.format, private, size)
+            convert_image(launcher, helper, image, ImageFile(private, volume.format))
+
+            with private.open("rb") as reader, target.open("wb") as writer:
                 shutil.copyfileobj(reader, writer)
                 writer.flush()
                 os.fsync(writer.fileno())
     except PermissionError as error:
         if error.errno == errno.EPERM:  # `pin` has found a link or a device
             hint = "the new volume has been replaced: check who else can write to this storage"
+        elif os.geteuid() != 0:
+            hint = "run the command as root"
         else:
-            hint = "run the command as root" if os.geteuid() else "check the permissions of this storage"
+            hint = "check the permissions of this storage"
         raise Denied(f"cannot write to {volume}: {error.strerror}", hint) from None
 
 
@@ -128,11 +147,16 @@ def _prepare_qemu(paths: HostPaths, source: Source, opened: ExitStack) -> tuple[
     If the user is not root, the helper keeps its files in a temporary directory.
     """
     if os.geteuid() != 0 and not paths.in_lab:
-        paths = HostPaths(Path(opened.enter_context(tempfile.TemporaryDirectory())))
-    return Launcher(paths, Volumes(paths), lambda: None), source.helper or f"import-{os.getpid()}"
+        folder = opened.enter_context(tempfile.TemporaryDirectory())
+        paths = HostPaths(Path(folder))
+
+    launcher = Launcher(paths, Volumes(paths), on_change=lambda: None)
+    helper = source.helper or f"import-{os.getpid()}"
+    return launcher, helper
 
 
-def _create_draft(opened: ExitStack) -> Path:
+def _create_private_file(opened: ExitStack) -> Path:
     """Create a temporary file that no other user can reach, in a directory with room for large files."""
-    file = opened.enter_context(tempfile.TemporaryFile(dir=os.environ.get("TMPDIR", "/var/tmp")))  # noqa: SIM115
+    folder = os.environ.get("TMPDIR", "/var/tmp")
+    file = opened.enter_context(tempfile.TemporaryFile(dir=folder))  # noqa: SIM115
     return name_of(file.fileno())

@@ -1,6 +1,6 @@
 """Measures, converts and merges untrusted disk images. All functions block, and may raise Failed or OSError.
 
-The work is done by a QEMU process without a guest, in the usual sandbox (launcher.py). qemu-img is not used, because it
+The work is done by a QEMU process without a VM, in the usual sandbox (launcher.py). qemu-img is not used, because it
 can only open images by name and would therefore need their owner's permissions.
 
 If a qcow2 header names an external data file, QEMU always opens that file. Callers must therefore pass only images that
@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, BinaryIO, NamedTuple, TypeVar
 
 from clusterd.client import Failed
 from guests.qemu.instance import Instance
@@ -74,7 +74,11 @@ def detect_format(path: Path) -> str:
         start = file.read(2048)
     if re.match(_LIST_OF_EXTENTS, start, re.DOTALL) or read_header(path).needs_other_file:
         raise NeedsOtherFile
-    return next((name for name, magic in _FORMATS.items() if re.match(magic, start, re.DOTALL)), "raw")
+
+    for name, magic in _FORMATS.items():
+        if re.match(magic, start, re.DOTALL):
+            return name
+    return "raw"
 
 
 def is_compressed(path: Path) -> bool:
@@ -89,20 +93,36 @@ def is_truncated(path: Path) -> bool:
     Pass only an image whose header QEMU has accepted. Source: QEMU's docs/interop/qcow2, "Cluster mapping".
     """
     with path.open("rb") as file:
-        version, bits, count, start, features = _QCOW2_TABLES.unpack(file.read(_QCOW2_TABLES.size))
-        end, cluster = file.seek(0, os.SEEK_END), 1 << bits
-        stride = 2 if version > 2 and features & _EXTENDED_ENTRIES else 1
+        version, cluster_bits, l1_entries, l1_offset, features = _QCOW2_TABLES.unpack(file.read(_QCOW2_TABLES.size))
+        file_size = file.seek(0, os.SEEK_END)
+        cluster_size = 1 << cluster_bits
 
-        def read_table(offset: int, size: int) -> list[int]:
-            file.seek(offset)
-            return [entry for (entry,) in struct.iter_unpack("!Q", file.read(size).ljust(size, b"\0"))]
+        # An extended L2 entry has a second word, which holds no offset.
+        has_extended_entries = version > 2 and features & _EXTENDED_ENTRIES
+        words_per_entry = 2 if has_extended_entries else 1
 
-        tables = {entry & _OFFSET & -cluster for entry in read_table(start, 8 * count)} - {0}
-        return (count > 0 and start >= end) or any(
-            table >= end
-            or any(entry & _OFFSET >= end for entry in read_table(table, cluster)[::stride] if not entry & _NOT_PLAIN)
-            for table in tables
-        )
+        # The L1 table points to the L2 tables. An offset of 0 stands for a table that is not allocated.
+        l1_table = _read_table(file, l1_offset, 8 * l1_entries)
+        l2_offsets = {entry & _OFFSET & -cluster_size for entry in l1_table} - {0}
+        if l1_entries > 0 and l1_offset >= file_size:
+            return True
+
+        # The L2 tables point to the data clusters.
+        for l2_offset in l2_offsets:
+            if l2_offset >= file_size:
+                return True
+            l2_table = _read_table(file, l2_offset, cluster_size)
+            for entry in l2_table[::words_per_entry]:
+                if not entry & _NOT_PLAIN and entry & _OFFSET >= file_size:
+                    return True
+        return False
+
+
+def _read_table(file: BinaryIO, offset: int, size: int) -> list[int]:
+    """Return the 64-bit words of a qcow2 table of `size` bytes. Those beyond the end of the file are 0."""
+    file.seek(offset)
+    table = file.read(size).ljust(size, b"\0")
+    return [word for (word,) in struct.iter_unpack("!Q", table)]
 
 
 def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:
@@ -127,9 +147,11 @@ def convert_image(launcher: Launcher, name: str, source: ImageFile, target: Imag
     async def convert() -> None:
         async with _launch(launcher, name, source.path, target) as qemu:
             size = await _add_source(qemu, source.format)
+
+            # A mirror needs two nodes of the same size, but the target may be larger.
+            start_of_target = {"driver": "raw", "node-name": "start", "file": "target", "size": size}
             sparse = {"discard": "unmap", "detect-zeroes": "unmap"}
-            start = {"driver": "raw", "node-name": "start", "file": "target", "size": size}
-            await qemu.execute("blockdev-add", start | sparse)
+            await qemu.execute("blockdev-add", start_of_target | sparse)
             await _run_job(qemu, "blockdev-mirror", {"target": "start", "sync": "full"})
 
     _run(convert())
@@ -163,7 +185,8 @@ async def _launch(launcher: Launcher, name: str, source: Path, target: ImageFile
 
 def _open(image: ImageFile, *modes: int) -> Image:
     descriptors = tuple(os.open(image.path, mode | os.O_CLOEXEC) for mode in modes)
-    return Image(descriptors, image.format, stat.S_ISBLK(os.fstat(descriptors[0]).st_mode), direct=False)
+    is_device = stat.S_ISBLK(os.fstat(descriptors[0]).st_mode)
+    return Image(descriptors, image.format, is_device, direct=False)
 
 
 async def _add_source(qemu: Instance, image_format: str, backing: str | None = None) -> int:
@@ -171,25 +194,38 @@ async def _add_source(qemu: Instance, image_format: str, backing: str | None = N
 
     Return the image's virtual size. Raises NeedsOtherFile.
     """
-    list_nodes = partial(qemu.execute, "query-named-block-nodes", {"flat": True})
-    known = {node["node-name"] for node in await list_nodes()}
-    options = {"driver": image_format, "node-name": "source", "file": "bytes", "read-only": True}
-    await qemu.execute("blockdev-add", options | ({"backing": backing} if image_format in _WITH_BACKING else {}))
-    added = [node["image"] for node in await list_nodes() if node["node-name"] not in known]
-    if len(added) != 1 or (backing is None and "backing-filename" in added[0]):
+    nodes_before = await qemu.execute("query-named-block-nodes", {"flat": True})
+    known_names = {node["node-name"] for node in nodes_before}
+
+    options: dict[str, object] = {"driver": image_format, "node-name": "source", "file": "bytes", "read-only": True}
+    if image_format in _WITH_BACKING:
+        options["backing"] = backing  # None keeps QEMU from opening the backing file that the header names
+    await qemu.execute("blockdev-add", options)
+
+    # Any further new node is another file that QEMU has opened.
+    nodes_after = await qemu.execute("query-named-block-nodes", {"flat": True})
+    added = [node["image"] for node in nodes_after if node["node-name"] not in known_names]
+    if len(added) != 1:
         raise NeedsOtherFile
-    return int(added[0]["virtual-size"])
+
+    image = added[0]
+    if backing is None and "backing-filename" in image:
+        raise NeedsOtherFile
+    return int(image["virtual-size"])
 
 
 async def _run_job(qemu: Instance, command: str, arguments: Mapping[str, object]) -> None:
     """Run a block job that copies from the node `source`, and wait until QEMU has flushed everything."""
     await qemu.execute(command, {"job-id": "copy", "device": "source", "auto-dismiss": False, **arguments})
+
     is_complete = False
     while True:
-        for job in await qemu.execute("query-jobs", timeout=_BUSY_TIMEOUT):
+        jobs = await qemu.execute("query-jobs", timeout=_BUSY_TIMEOUT)
+        for job in jobs:
             if job["status"] == "concluded":
                 if "error" in job or not is_complete:
-                    raise Failed(f"QEMU cannot copy the image: {job.get('error', 'its job was cancelled')}")
+                    reason = job.get("error", "its job was cancelled")
+                    raise Failed(f"QEMU cannot copy the image: {reason}")
                 return
             if job["status"] == "ready" and not is_complete:
                 await qemu.execute("job-complete", {"id": "copy"}, timeout=_BUSY_TIMEOUT)

@@ -41,12 +41,21 @@ from guests.qemu.monitor import QemuGone
 from guests.qemu.paths import HostPaths, Process, write_record
 from guests.qemu.programs import QEMU, find_program, run_program
 from guests.qemu.starter import Launch, send_launch
-from guests.qemu.tap import open_tap
+from guests.qemu.tap import Tap, open_tap
 from guests.qemu.volumes import Image, Volumes
 
-_KVM, _CGROUPS = Path("/dev/kvm"), Path("/sys/fs/cgroup")
-_START_TIMEOUT = 60.0
+_KVM = Path("/dev/kvm")
+_CGROUPS = Path("/sys/fs/cgroup")
+_START_TIMEOUT = 60.0  # seconds
+_MAX_LOG = 65536  # bytes that are searched for an error message
 _NO_GUEST = {"text": "", "down": 0}
+"""The fields of the file `launch` for a QEMU process that runs no VM."""
+
+_Prepare = Callable[[Path, ExitStack], tuple[list[str], Descriptors]]
+"""A function that opens QEMU's file descriptors, and returns QEMU's arguments and those descriptors.
+
+It gets QEMU's directory, and an ExitStack that closes the descriptors in this process once QEMU has them.
+"""
 
 
 def unit_of(name: str) -> str:
@@ -54,22 +63,26 @@ def unit_of(name: str) -> str:
 
 
 def check_hardware(machine: Machine) -> None:
-    """Raise ConfigRefused if this host or its QEMU does not support a guest's hardware. Blocks for a moment."""
+    """Raise ConfigRefused if this host or its QEMU does not support a VM's hardware. Blocks for a moment."""
     find_program(QEMU)
     if machine.kvm and not _KVM.exists():
         command = f"clusterctl guest set {machine.vmid} kvm=0"
         hint = f"enable virtualization in the host's firmware, or emulate the CPU with `{command}`"
         raise ConfigRefused(f"{machine.vmid}.conf: kvm: this host has no {_KVM}", hint)
+
     if machine.firmware:
         media.find_code(machine.firmware)
     if machine.disk(TPM_DISK):
         find_program("swtpm")
     if machine.seed:
         find_program("genisoimage")
+
     if machine.chipset not in ("pc", "q35"):
-        known = [line.partition(" ")[0] for line in run_program(QEMU, "-machine", "help").splitlines()]
-        if machine.chipset not in known:
-            hint = f"use `machine: {'q35' if 'q35' in machine.chipset else 'pc'}`, or install a newer QEMU"
+        listing = run_program(QEMU, "-machine", "help")
+        supported = [line.partition(" ")[0] for line in listing.splitlines()]
+        if machine.chipset not in supported:
+            family = "q35" if "q35" in machine.chipset else "pc"
+            hint = f"use `machine: {family}`, or install a newer QEMU"
             raise ConfigRefused(f"{machine.vmid}.conf: machine: this host's QEMU lacks {machine.chipset}", hint)
 
 
@@ -87,23 +100,25 @@ class Launcher:
 
     def find_running(self) -> dict[str, Instance]:
         """Return the running QEMU processes by name, and remove the runtime files of those that have exited."""
-        found = {}
-        for folder in filter(Path.is_dir, self._paths.run.iterdir()):
+        running = {}
+        for folder in self._paths.run.iterdir():
+            if not folder.is_dir():
+                continue
             if process := self._paths.process(folder.name):
-                found[folder.name] = Instance(folder, process, self._on_change)
+                running[folder.name] = Instance(folder, process, self._on_change)
             else:
                 shutil.rmtree(folder)
-        return found
+        return running
 
     async def launch_guest(
         self, machine: Machine, text: str, volumes: Mapping[str, Volume], *, incoming: bool, grace_period: int
     ) -> Instance:
-        """Start a guest's QEMU, paused. Raises ClientError and OSError.
+        """Start a VM's QEMU, paused. Raises ClientError and OSError.
 
-        text:     the guest's configuration file.
-        volumes:  disk key -> volume.
-        incoming: True if the guest is migrating to this node.
-        patience: seconds without a majority after which the guest is killed; 0 if the guest is not protected.
+        text:         the VM's configuration file.
+        volumes:      disk key -> volume.
+        incoming:     True if the VM is migrating to this node.
+        grace_period: seconds without a majority after which the VM is killed; 0 if it is not an HA guest.
         """
         record = {"text": text, "down": machine.startup.down, "level": machine.level, "incoming": incoming}
         prepare = partial(self._prepare_guest, machine, volumes, incoming, grace_period)
@@ -126,8 +141,12 @@ class Launcher:
         folder = self._paths.run / name
         self._paths.run.mkdir(0o700, parents=True, exist_ok=True)
         with ExitStack() as opened:
-            theirs, _ = (_keep(opened, end) for end in os.pipe())
-            prepare = partial(_prepare_disks, images, theirs)
+            # Only this process has the write end, so the pipe closes even if this process is killed.
+            lifeline, write_end = os.pipe()
+            _keep(opened, lifeline)
+            _keep(opened, write_end)
+
+            prepare = partial(_prepare_disks, images, lifeline)
             instance = await self._launch(folder / "log", name, None, _NO_GUEST, prepare)
             try:
                 yield instance
@@ -144,59 +163,90 @@ class Launcher:
         folder: Path,
         opened: ExitStack,
     ) -> tuple[list[str], Descriptors]:
+        """Open the file descriptors for a VM's QEMU. With the first four arguments bound, this is a `_Prepare`."""
         check_hardware(machine)
+
+        # The fencer must know an HA guest from the moment its process exists.
         if grace_period:
             write_record(folder / "patience", grace_period)
-        images = {
-            disk.key: _keep_image(
-                opened, self._volumes.open(volumes[disk.key], direct=disk.direct, read_only=disk.read_only)
-            )
-            for disk in machine.disks
-            if disk.volume
-        }
-        for disk in (disk for disk in machine.disks if disk.seed):
-            images[disk.key] = _keep_image(opened, media.open_seed(machine.seed, folder))
-        if machine.firmware:
-            images[FIRMWARE] = _keep_image(opened, media.open_code(machine.firmware))
-            images[EFI_DISK] = images.get(EFI_DISK) or _keep_image(opened, media.open_variables(machine.firmware))
-        tpm = [opened.enter_context(end).fileno() for end in socket.socketpair()] if TPM_DISK in images else []
-        taps = {}
-        for nic in machine.nics:
-            name = "tap%d" if self._paths.in_lab else f"tap{machine.vmid}i{nic.index}"  # a lab's nodes share a host
-            tap = taps[nic.key] = open_tap(name, nic, vhost=machine.kvm and nic.model == "virtio")
-            for descriptor in filter(None, (tap.descriptor, tap.vhost)):
-                _keep(opened, descriptor)
-        console = self._paths.console(machine.vmid)
-        console.unlink(missing_ok=True)
-        ports = [*(f"serial{number}" for number in machine.serials), *(["agent"] if machine.agent else [])]
-        output = _keep(opened, _open_log(console)) if machine.serials else None
-        given = Descriptors(_listen(folder, opened, ports), images, taps, output, tpm=tuple(tpm))
+
+        images = self._open_images(machine, volumes, folder, opened)
+        tpm_sockets: tuple[int, ...] = ()
+        if TPM_DISK in images:
+            tpm_sockets = tuple(opened.enter_context(end).fileno() for end in socket.socketpair())
+        taps = self._open_taps(machine, opened)
+
+        console_path = self._paths.console(machine.vmid)
+        console_path.unlink(missing_ok=True)
+        console = _keep(opened, _open_log(console_path)) if machine.serials else None
+
+        ports = [f"serial{number}" for number in machine.serials]
+        if machine.agent:
+            ports.append("agent")
+        listeners = _listen(folder, opened, ports)
+
+        given = Descriptors(listeners, images, taps, console, tpm=tpm_sockets)
         return command_line.guest_arguments(machine, given, incoming=incoming), given
 
+    def _open_images(
+        self, machine: Machine, volumes: Mapping[str, Volume], folder: Path, opened: ExitStack
+    ) -> dict[str, Image]:
+        """Open a VM's disks, its seed for cloud-init and its firmware. Their order here numbers QEMU's fd sets."""
+        images = {}
+        for disk in machine.disks:
+            if disk.volume:
+                image = self._volumes.open(volumes[disk.key], direct=disk.direct, read_only=disk.read_only)
+                images[disk.key] = _keep_image(opened, image)
+
+        for disk in machine.disks:
+            if disk.seed:
+                images[disk.key] = _keep_image(opened, media.open_seed(machine.seed, folder))
+
+        if machine.firmware:
+            images[FIRMWARE] = _keep_image(opened, media.open_code(machine.firmware))
+            if EFI_DISK not in images:
+                images[EFI_DISK] = _keep_image(opened, media.open_variables(machine.firmware))
+        return images
+
+    def _open_taps(self, machine: Machine, opened: ExitStack) -> dict[str, Tap]:
+        taps = {}
+        for nic in machine.nics:
+            # A lab's nodes share a host, so the kernel must choose a free name.
+            name = "tap%d" if self._paths.in_lab else f"tap{machine.vmid}i{nic.index}"
+            tap = open_tap(name, nic, vhost=machine.kvm and nic.model == "virtio")
+            taps[nic.key] = tap
+            for descriptor in (tap.descriptor, tap.vhost):
+                if descriptor:
+                    _keep(opened, descriptor)
+        return taps
+
     async def _launch(
-        self,
-        log: Path,
-        name: str,
-        machine: Machine | None,
-        record: Mapping[str, object],
-        prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
+        self, log: Path, name: str, machine: Machine | None, record: Mapping[str, object], prepare: _Prepare
     ) -> Instance:
         """Start QEMU, and wait until its monitor responds.
 
-        prepare: a function that opens QEMU's file descriptors and returns its command-line arguments.
+        machine: the VM's hardware, or None if the process only copies disks.
+        record:  the caller's fields for the file `launch`.
         """
         folder = self._paths.run / name
         if self._paths.process(name):
             raise Failed(f"an earlier QEMU process ({name}) has not exited", "check whether its storage hangs")
-        before = log.stat().st_size if log.exists() and log.parent != folder else 0
+
+        # Skip the messages of earlier processes. A log inside QEMU's directory is about to be removed.
+        log_offset = 0
+        if log.exists() and log.parent != folder:
+            log_offset = log.stat().st_size
+
         process = await asyncio.to_thread(self._spawn, folder, log, machine, record, prepare)
         instance = Instance(folder, process, self._on_change)
         try:
-            instance.status = (await instance.execute("query-status", timeout=_START_TIMEOUT))["status"]
+            answer = await instance.execute("query-status", timeout=_START_TIMEOUT)
+            instance.status = answer["status"]
         except QemuGone as error:
             await instance.kill()
             await instance.wait_for_output()
-            raise Failed(f"QEMU did not start: {last_message(log, before) or error.message}") from None
+            reason = last_message(log, log_offset) or error.message
+            raise Failed(f"QEMU did not start: {reason}") from None
         return instance
 
     def _clear(self, folder: Path) -> None:
@@ -209,46 +259,82 @@ class Launcher:
         shutil.rmtree(folder, ignore_errors=True)
 
     def _spawn(
-        self,
-        folder: Path,
-        log_path: Path,
-        machine: Machine | None,
-        record: Mapping[str, object],
-        prepare: Callable[[Path, ExitStack], tuple[list[str], Descriptors]],
+        self, folder: Path, log_path: Path, machine: Machine | None, record: Mapping[str, object], prepare: _Prepare
     ) -> Process:
+        """Create QEMU's directory, open its files, and start its process. This call blocks."""
         self._clear(folder)
         folder.mkdir(0o700)
-        (folder / "keys").mkdir()
-        (folder / "keys").chmod(0o755)  # QEMU's user reaches it only through the descriptor
+        key_folder = folder / "keys"
+        key_folder.mkdir()
+        key_folder.chmod(0o755)  # QEMU's user reaches it only through the descriptor
+
         with ExitStack() as opened:
             arguments, given = prepare(folder, opened)
-            keys = _keep(opened, os.open(folder / "keys", os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
-            images = [descriptor for image in given.images.values() for descriptor in image.all_descriptors]
-            taps = [descriptor for tap in given.taps.values() for descriptor in (tap.descriptor, tap.vhost)]
-            descriptors = [keys, *given.sockets.values(), *images, *given.tpm]
-            descriptors += filter(None, [*taps, given.console, given.lifeline])
-            sizes = {key: read_size(image) for key, image in given.images.items()}
-            found = {"keys": keys, "sizes": sizes, "taps": {key: tap.name for key, tap in given.taps.items()}}
-            write_record(folder / "launch", {**record, "since": int(time.time()), **found})
+            keys = _keep(opened, os.open(key_folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC))
+            descriptors = [keys, *_list_descriptors(given)]
+            _record_launch(folder, record, given, keys)
+
             log = _keep(opened, _open_log(log_path))
             lock = _keep(opened, os.open(folder / "output", os.O_RDONLY | os.O_CREAT | os.O_CLOEXEC, 0o600))
             fcntl.flock(lock, fcntl.LOCK_EX)
+
             limits = compute_limits(machine, given.images.values())
-            resources = [(resource.RLIMIT_FSIZE, limits.file_size), (resource.RLIMIT_CORE, 0)]
-            command = [find_program(QEMU), *arguments]
-            launch = Launch(command, descriptors, log, given.console, lock, resources, given.lifeline)
-            if machine and (state := machine.disk(TPM_DISK)):
-                swtpm = [find_program("swtpm"), "socket", *(["--tpm2"] if state.version == "v2.0" else [])]
-                launch = launch._replace(tpm=(swtpm, given.tpm[1], given.images[TPM_DISK].descriptors[-1]))
-            return (_start_unit if self.uses_systemd else _start_process)(folder, launch, limits)
+            launch = Launch(
+                command=[find_program(QEMU), *arguments],
+                descriptors=descriptors,
+                log=log,
+                console=given.console,
+                lock=lock,
+                limits=[(resource.RLIMIT_FSIZE, limits.file_size), (resource.RLIMIT_CORE, 0)],
+                lifeline=given.lifeline,
+                tpm=_tpm_arguments(machine, given),
+            )
+            if self.uses_systemd:
+                return _start_unit(folder, launch, limits)
+            return _start_process(folder, launch, limits)
+
+
+def _list_descriptors(given: Descriptors) -> list[int]:
+    descriptors = list(given.sockets.values())
+    for image in given.images.values():
+        descriptors.extend(image.all_descriptors)
+    descriptors.extend(given.tpm)
+
+    optional: list[int | None] = []
+    for tap in given.taps.values():
+        optional += [tap.descriptor, tap.vhost]
+    optional += [given.console, given.lifeline]
+    return descriptors + [descriptor for descriptor in optional if descriptor]
+
+
+def _record_launch(folder: Path, record: Mapping[str, object], given: Descriptors, keys: int) -> None:
+    """Write the file `launch`, which Instance reads. keys: the descriptor of the directory for TLS keys."""
+    sizes = {key: read_size(image) for key, image in given.images.items()}
+    taps = {key: tap.name for key, tap in given.taps.items()}
+    write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys, "sizes": sizes, "taps": taps})
+
+
+def _tpm_arguments(machine: Machine | None, given: Descriptors) -> tuple[list[str], int, int] | None:
+    """Return the arguments of `start_tpm`, or None if there is no TPM."""
+    state = machine.disk(TPM_DISK) if machine else None
+    if state is None:
+        return None
+
+    command = [find_program("swtpm"), "socket"]
+    if state.version == "v2.0":
+        command.append("--tpm2")
+    control = given.tpm[1]
+    writable_volume = given.images[TPM_DISK].descriptors[-1]
+    return command, control, writable_volume
 
 
 def _prepare_disks(
     images: Mapping[str, Callable[[], Image]], lifeline: int | None, folder: Path, opened: ExitStack
 ) -> tuple[list[str], Descriptors]:
     """Open the file descriptors for a QEMU process that only copies disks, and return its command-line arguments."""
-    kept = {key: _keep_image(opened, open_image()) for key, open_image in images.items()}
-    given = Descriptors(_listen(folder, opened, []), kept, {}, lifeline=lifeline)
+    open_images = {key: _keep_image(opened, open_image()) for key, open_image in images.items()}
+    listeners = _listen(folder, opened, [])
+    given = Descriptors(listeners, open_images, taps={}, lifeline=lifeline)
     return command_line.disks_arguments(folder.name, given), given
 
 
@@ -264,6 +350,7 @@ def _attach_lifeline(launch: Launch, process: Process) -> None:
 
 
 def _start_unit(folder: Path, launch: Launch, limits: Limits) -> Process:
+    """Start QEMU in its own systemd unit."""
     unit = unit_of(folder.name)
     with sockets.listen(str(folder / "starter"), 0o600) as listener:
         listener.settimeout(_START_TIMEOUT)
@@ -271,39 +358,63 @@ def _start_unit(folder: Path, launch: Launch, limits: Limits) -> Process:
         pid = run_program("systemctl", "show", "--value", "--property=MainPID", unit)
         process = _record_process(folder, int(pid))
         _attach_lifeline(launch, process)
-        with listener.accept()[0] as connection:
-            write_record(folder / "starter", None)  # systemd opens it for ExecStop too
-            settings = f"MemoryMax={limits.memory}", f"MemorySwapMax={limits.memory}", f"TasksMax={limits.tasks}"
+
+        connection, _ = listener.accept()
+        with connection:
+            # Replace the socket with a plain file, because systemd opens this path for ExecStop too.
+            write_record(folder / "starter", None)
+
+            # The process waits for `send_launch`, so its limits apply before it becomes QEMU.
+            settings = [f"MemoryMax={limits.memory}", f"MemorySwapMax={limits.memory}", f"TasksMax={limits.tasks}"]
             run_program("systemctl", "set-property", "--runtime", unit, *settings)
-            send_launch(connection, launch if _can_limit_memory() else _limit_mappings(launch, limits))
+            if not _can_limit_memory():
+                launch = _limit_mappings(launch, limits)
+            send_launch(connection, launch)
     return process
 
 
 def _start_process(folder: Path, launch: Launch, limits: Limits) -> Process:
+    """Start QEMU as a child process, without systemd."""
     if os.geteuid() == 0:
-        groups = f"--groups={_KVM.stat().st_gid}" if _KVM.exists() and _KVM.stat().st_gid else "--clear-groups"
-        user = [f"--reuid={NOBODY}", f"--regid={NOBODY}", groups, "--no-new-privs"]
-        sandbox = [find_program("unshare"), "--net", "--ipc", find_program("setpriv"), *user]
-        launch = launch._replace(command=[*sandbox, *launch.command])
-    connection, theirs = socket.socketpair()
+        launch = launch._replace(command=[*_sandbox_command(), *launch.command])
+
+    connection, child_end = socket.socketpair()
     with connection:
-        with theirs:
-            command, given, log = [*module_command("guests"), "qemu"], theirs.fileno(), launch.log
-            child = subprocess.Popen(command, stdin=given, stdout=log, stderr=log, cwd="/", env=module_environment())
+        with child_end:
+            child = subprocess.Popen(
+                [*module_command("guests"), "qemu"],
+                stdin=child_end.fileno(),
+                stdout=launch.log,
+                stderr=launch.log,
+                cwd="/",
+                env=module_environment(),
+            )
         child.returncode = 0  # prevents a warning: Instance waits for it, or it outlives this process
+
         process = _record_process(folder, child.pid)
         _attach_lifeline(launch, process)
         send_launch(connection, _limit_mappings(launch, limits))
     return process
 
 
+def _sandbox_command() -> list[str]:
+    """Return the prefix that runs a command as `nobody`, with access to KVM but not to the network."""
+    kvm_group = _KVM.stat().st_gid if _KVM.exists() else 0
+    groups = f"--groups={kvm_group}" if kvm_group else "--clear-groups"  # never root's group
+    user = [f"--reuid={NOBODY}", f"--regid={NOBODY}", groups, "--no-new-privs"]
+    return [find_program("unshare"), "--net", "--ipc", find_program("setpriv"), *user]
+
+
 def _can_limit_memory() -> bool:
     """Return True if the cgroup memory controller is available, in either cgroup v1 or v2."""
-    listed = _CGROUPS / "cgroup.controllers"
-    return "memory" in listed.read_text().split() if listed.exists() else (_CGROUPS / "memory").is_dir()
+    v2_controllers = _CGROUPS / "cgroup.controllers"
+    if v2_controllers.exists():
+        return "memory" in v2_controllers.read_text().split()
+    return (_CGROUPS / "memory").is_dir()
 
 
 def _limit_mappings(launch: Launch, limits: Limits) -> Launch:
+    """Add a limit for the memory that QEMU may reserve, which replaces the memory limit of a control group."""
     return launch._replace(limits=[*launch.limits, (resource.RLIMIT_DATA, limits.mapped)])
 
 
@@ -314,13 +425,16 @@ def _record_process(folder: Path, pid: int) -> Process:
 
 
 def _listen(folder: Path, opened: ExitStack, ports: list[str]) -> dict[str, int]:
-    listeners: dict[str, socket.socket] = {
-        name: opened.enter_context(sockets.listen(str(folder / name), 0o600)) for name in ("monitor", "power", *ports)
-    }
-    return {name: listener.fileno() for name, listener in listeners.items()}
+    """Create the sockets of both monitors and of `ports` in QEMU's directory, and return their descriptors by name."""
+    descriptors = {}
+    for name in ("monitor", "power", *ports):
+        listener = opened.enter_context(sockets.listen(str(folder / name), 0o600))
+        descriptors[name] = listener.fileno()
+    return descriptors
 
 
 def _keep(opened: ExitStack, descriptor: int) -> int:
+    """Keep a descriptor open until `opened` is closed, and return it."""
     opened.callback(os.close, descriptor)
     return descriptor
 
@@ -339,16 +453,31 @@ def last_message(log: Path, offset: int, *, only_errors: bool = False) -> str:
 
     The prefix that QEMU adds, consisting of its program name and the offending option, is removed.
 
-    only_errors: False to return any last line if QEMU has written no error.
+    only_errors: if QEMU has written no error, True returns "", and False returns the last line.
     """
     with suppress(OSError), log.open("rb") as file:
         file.seek(offset)
-        lines = (text := file.read(65536).decode(errors="replace")).splitlines()
-        if "support requested features" in text:  # fixed format
-            lacking = ", ".join(re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)[:20])  # fixed format
-            return f"cpu: this host's CPUs lack {lacking or 'some of its features'}"
-        lines = [line for line in lines if ": info: " not in line]
-        errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line]
-        errors = errors or ([] if only_errors else lines[-1:])
-        return clean_text(errors[-1].rpartition(f"{QEMU}: ")[2].rpartition("}: ")[2][-300:]) if errors else ""
+        text = file.read(_MAX_LOG).decode(errors="replace")
+        return _find_last_message(text, only_errors=only_errors)
     return ""
+
+
+def _find_last_message(text: str, *, only_errors: bool) -> str:
+    # QEMU names the missing CPU features in warnings before its error.
+    if "support requested features" in text:  # fixed format
+        features = re.findall(r"requested feature: \S*?[A-D]X\.(\S+)", text)  # fixed format
+        lacking = ", ".join(features[:20]) or "some of its features"
+        return f"cpu: this host's CPUs lack {lacking}"
+
+    lines = [line for line in text.splitlines() if ": info: " not in line]
+    errors = [line for line in lines if f"{QEMU}:" in line and "warning:" not in line]
+    if errors:
+        message = errors[-1]
+    elif lines and not only_errors:
+        message = lines[-1]
+    else:
+        return ""
+
+    message = message.rpartition(f"{QEMU}: ")[2]
+    message = message.rpartition("}: ")[2]  # the end of an option in JSON
+    return clean_text(message[-300:])

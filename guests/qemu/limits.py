@@ -1,6 +1,6 @@
 """Computes the resource limits of a QEMU process: memory, threads and file size.
 
-The limits protect the host if a guest compromises QEMU. They are far above what a guest needs, because QEMU is killed
+The limits protect the host if a VM compromises QEMU. They are far above what a VM needs, because QEMU is killed
 when it reaches its memory limit. The page cache counts towards that limit, but the kernel reclaims it first.
 """
 
@@ -15,14 +15,20 @@ from typing import NamedTuple
 from guests.config.machine import Machine
 from guests.qemu.volumes import Image
 
-_MIB, _GIB = 1 << 20, 1 << 30
+_MIB = 1 << 20  # bytes
+_GIB = 1 << 30  # bytes
+_SECTOR = 512  # bytes
+
 _BASE = _GIB  # QEMU itself, graphics, TLS, and the buffers of a migration
 _TRANSLATED = 2 * _GIB  # without KVM: up to 1 GiB of translated code, and its tables
 _PER_CPU = 64 * _MIB  # its thread, the kernel's state, and the requests in its queues
 _PER_DISK = 512 * _MIB  # a transfer has up to 16 requests of 32 MiB in flight; qcow2 caches 32 MiB
-_THREADS = 256  # beside those of the processors; up to 64 of them wait for disks
-_THREAD_STACK, _QUEUE_STACKS = 8 * _MIB, 256 * _MIB  # reserved, but hardly used; a queue has 256 requests
+_THREADS = 256  # in addition to those of the vCPUs; up to 64 of them wait for disks
+_THREAD_STACK = 8 * _MIB  # reserved, but hardly used
+_QUEUE_STACKS = 256 * _MIB  # also only reserved; a queue has 256 requests
 _METADATA = 64 * _MIB  # of a small qcow2 image
+_MAX_LIMIT = 1 << 62  # fits into the kernel's 64-bit values
+
 _GET_SEALS = 1034  # F_GET_SEALS
 
 
@@ -44,24 +50,43 @@ class Limits(NamedTuple):
 def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits:
     """Return the resource limits for a QEMU process. This call blocks, and may raise OSError.
 
-    machine: the guest's hardware, or None if the process only copies disks.
+    machine: the VM's hardware, or None if the process only copies disks.
     """
     cpus = machine.sockets * machine.cores if machine else 0
-    memory, file_size = _BASE + cpus * _PER_CPU, _METADATA
-    if machine is not None:  # an eighth for page tables and for the tracking of changed pages
-        memory += machine.memory * _MIB * 9 // 8 + (0 if machine.kvm else _TRANSLATED)
+    memory = _BASE + cpus * _PER_CPU
+    if machine is not None:
+        # Add an eighth for page tables and for the tracking of changed pages.
+        memory += machine.memory * _MIB * 9 // 8
+        if not machine.kvm:
+            memory += _TRANSLATED
+
+    file_size = _METADATA
     for image in images:
         size = read_size(image)
         memory += _PER_DISK + size // 16384  # 32 bitmaps with one bit for 64 KiB
-        if len(image.descriptors) > 1:
-            # A qcow2 image keeps its snapshots, and may get all blocks anew. Replication stores any disk's changes so.
-            kept = os.fstat(image.descriptors[0]).st_size if image.format == "qcow2" else 0
-            largest = kept + largest_file(size)
-            file_size = max(file_size, largest)
-            memory += largest if _is_in_memory(image) else 0
+
+        is_writable = len(image.descriptors) > 1
+        if not is_writable:
+            continue
+
+        # A qcow2 image keeps the blocks of its snapshots, and may allocate every block again. A raw disk needs the
+        # qcow2 overhead too, because replication stores the changes of any disk in a qcow2 image.
+        largest = largest_file(size)
+        if image.format == "qcow2":
+            largest += os.fstat(image.descriptors[0]).st_size
+        file_size = max(file_size, largest)
+        if _is_in_memory(image):
+            memory += largest
+
     tasks = _THREADS + 2 * cpus
-    mapped = memory + tasks * _THREAD_STACK + max(1, cpus) * len(images) * _QUEUE_STACKS
-    return Limits(*(min(one, 1 << 62) for one in (memory, tasks, mapped, file_size)))
+    queues = max(1, cpus) * len(images)
+    mapped = memory + tasks * _THREAD_STACK + queues * _QUEUE_STACKS
+    return Limits(
+        memory=min(memory, _MAX_LIMIT),
+        tasks=min(tasks, _MAX_LIMIT),
+        mapped=min(mapped, _MAX_LIMIT),
+        file_size=min(file_size, _MAX_LIMIT),
+    )
 
 
 def largest_file(size: int) -> int:
@@ -70,11 +95,15 @@ def largest_file(size: int) -> int:
 
 
 def read_size(image: Image) -> int:
-    """Return the size in bytes that a guest sees of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
+    """Return the size in bytes that a VM sees of an image. Source: QEMU's docs/interop/qcow2, "Header"."""
     if image.window:
         return image.window
+
     if image.format != "qcow2":
-        return -(-os.lseek(image.descriptors[0], 0, os.SEEK_END) // 512) * 512
+        file_size = os.lseek(image.descriptors[0], 0, os.SEEK_END)
+        sectors = (file_size + _SECTOR - 1) // _SECTOR
+        return sectors * _SECTOR
+
     with mmap.mmap(-1, 4096) as header:  # aligned, as O_DIRECT requires
         os.preadv(image.descriptors[0], [header], 0)
         return int.from_bytes(header[24:32])

@@ -28,18 +28,20 @@ def read_variables(firmware: Firmware) -> bytes:
 
 
 def open_code(firmware: Firmware) -> Image:
-    return Image((os.open(find_code(firmware), os.O_RDONLY | os.O_CLOEXEC),), "raw", is_device=False, direct=False)
+    """Open the firmware's program read-only. Raises ConfigRefused if it is not installed."""
+    descriptor = os.open(find_code(firmware), os.O_RDONLY | os.O_CLOEXEC)
+    return Image((descriptor,), "raw", is_device=False, direct=False)
 
 
 def open_variables(firmware: Firmware) -> Image:
-    """Return EFI variables that exist only in memory, for a guest without `efidisk0`."""
+    """Return EFI variables that exist only in memory, for a VM without `efidisk0`."""
     with os.fdopen(kernel.create_memory_file("variables"), "wb", buffering=0) as file:
         file.write(read_variables(firmware))
         return _reopen(file.fileno(), os.O_RDONLY, os.O_RDWR)
 
 
 def open_seed(files: Mapping[str, str], folder: Path) -> Image:
-    """Return a CD with these files that exists only in memory. Raises Failed.
+    """Return an ISO image that contains these files, and exists only in memory. Raises Failed.
 
     folder: a private directory for temporary files.
     """
@@ -56,8 +58,10 @@ def _reopen(descriptor: int, *modes: int) -> Image:
 
 
 def _find(firmware: Firmware, part: str, variant: str) -> Path:
-    path = _OVMF / f"OVMF_{part}{'_4M' if firmware.is_large else ''}{variant}.fd"
+    size = "_4M" if firmware.is_large else ""
+    path = _OVMF / f"OVMF_{part}{size}{variant}.fd"
     if not path.exists():
+        # Newer versions of the package lack the small firmware.
         is_retired = _OVMF.is_dir() and not firmware.is_large
         hint = "replace efidisk0 with one that has efitype=4m" if is_retired else "apt install ovmf"
         raise ConfigRefused(f"bios: {os.uname().nodename} lacks {path}", hint)

@@ -16,9 +16,11 @@ from clusterd.control import sockets
 from guests.qemu.answers import check_answer, clean_text
 
 TIMEOUT = 30.0
-"""Seconds to wait for an answer. Some commands flush the guest's disks."""
+"""Seconds to wait for an answer. Some commands flush the VM's disks."""
 _MAX_MESSAGE = 1 << 20  # bytes
-_RATE, _PER_MESSAGE = 2 << 20, 1024  # bytes per second that are read, and those added for each message
+_READ_RATE = 2 << 20  # bytes per second
+_MESSAGE_OVERHEAD = 1024  # bytes that each message counts in addition to its size
+_MIN_PAUSE = 0.02  # seconds; shorter pauses are added up
 
 logging.getLogger("qemu.qmp").setLevel(logging.CRITICAL + 1)  # its errors are raised too
 
@@ -28,20 +30,21 @@ class QemuRefused(Failed):
 
 
 class QemuGone(Failed):
-    """QEMU has ended, or does not answer."""
+    """QEMU has exited, or is not responding."""
 
 
 class _Client(QMPClient):
     """A QMP client that limits its read rate, so that a flood of messages from one QEMU cannot delay other guests."""
 
-    _owed = 0.0  # seconds
+    _pause_owed = 0.0  # seconds
 
     async def _do_recv(self) -> Message:
-        if self._owed > 0.02:
-            await asyncio.sleep(self._owed)
-            self._owed = 0.0
+        if self._pause_owed > _MIN_PAUSE:
+            await asyncio.sleep(self._pause_owed)
+            self._pause_owed = 0.0
+
         message = await super()._do_recv()
-        self._owed += (len(bytes(message)) + _PER_MESSAGE) / _RATE
+        self._pause_owed += (len(bytes(message)) + _MESSAGE_OVERHEAD) / _READ_RATE
         return message
 
 
@@ -76,7 +79,8 @@ class Monitor:
                 client = await self._connect()
                 if descriptor is not None:
                     client.send_fd_scm(descriptor)
-                return check_answer(command, await client.execute(command, arguments))
+                answer = await client.execute(command, arguments)
+                return check_answer(command, answer)
         except ExecuteError as error:
             raise QemuRefused(f"QEMU: {clean_text(str(error))}") from None
         except TimeoutError:
@@ -100,12 +104,13 @@ class Monitor:
         return self._client
 
     async def _disconnect(self) -> None:
-        client, self._client = self._client, None
+        client = self._client
+        self._client = None
         if client is not None:
             with suppress(Exception):  # it raises whatever has ended the connection
                 await client.disconnect()
 
     def _filter_event(self, event: Mapping[str, object]) -> bool:
-        """Pass an event to `on_event`. Keep the QMP library from queuing it, because a guest could flood the queue."""
+        """Pass an event to `on_event`. Keep the QMP library from queuing it, because a VM could flood the queue."""
         self._on_event(str(event["event"]))
         return False

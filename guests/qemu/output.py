@@ -30,28 +30,32 @@ def relay_output(descriptors: Collection[int], lock: int) -> None:
     lock:        the descriptor of a lock file. It is closed in this process, and stays open in the forked process
                  until all output has been copied.
     """
-    files = {}
-    for number in descriptors:
-        reading, writing = os.pipe()
-        files[reading] = os.dup(number)
-        os.dup2(writing, number)
-        os.close(writing)
+    files = {}  # the read end of a pipe -> the original file
+    for descriptor in descriptors:
+        read_end, write_end = os.pipe()
+        files[read_end] = os.dup(descriptor)
+        os.dup2(write_end, descriptor)
+        os.close(write_end)
+
+    relay_descriptors = (lock, *files, *files.values())
     if os.fork() == 0:
         try:
-            isolate({lock, *files, *files.values()})
+            isolate(set(relay_descriptors))
             _copy(files)
         finally:
             os._exit(0)
-    for descriptor in (lock, *files, *files.values()):
+
+    for descriptor in relay_descriptors:
         os.close(descriptor)
 
 
-def _trim(descriptor: int, room: int) -> None:
-    """Cut a file down to its last KEPT bytes if adding `room` bytes would make it exceed LIMIT. Raises OSError."""
-    if (size := os.fstat(descriptor).st_size) + room > LIMIT:
-        end = os.pread(descriptor, KEPT, size - KEPT)
+def _trim(descriptor: int, added: int) -> None:
+    """Cut a file down to its last KEPT bytes if `added` more bytes would make it exceed LIMIT. Raises OSError."""
+    size = os.fstat(descriptor).st_size
+    if size + added > LIMIT:
+        tail = os.pread(descriptor, KEPT, size - KEPT)
         os.ftruncate(descriptor, 0)
-        os.write(descriptor, end)
+        os.write(descriptor, tail)
 
 
 def trim_file(path: Path) -> None:
@@ -69,11 +73,14 @@ def trim_file(path: Path) -> None:
 
 def isolate(kept: set[int]) -> None:
     """Close all but the `kept` descriptors in a helper process, and prevent QEMU from tracing that process."""
-    for number in {*map(int, os.listdir("/proc/self/fd"))} - kept:  # noqa: PTH208
-        with suppress(OSError):  # that of the listing
-            os.close(number)
+    descriptors = {int(name) for name in os.listdir("/proc/self/fd")}  # noqa: PTH208
+    for descriptor in descriptors - kept:
+        with suppress(OSError):  # the listing's own descriptor is already closed
+            os.close(descriptor)
+
     resource.setrlimit(resource.RLIMIT_FSIZE, (LIMIT, LIMIT))
     kernel.forbid_tracing()  # imports ctypes, which `nobody` may be unable to read
+
     if os.geteuid() == 0:
         os.setgroups([])
         os.setgid(NOBODY)
@@ -83,15 +90,17 @@ def isolate(kept: set[int]) -> None:
 
 def _copy(files: Mapping[int, int]) -> None:
     """Copy from each pipe to its file, until all pipes are closed."""
-    pipes, left = select.poll(), len(files)
+    pipes = select.poll()
     for pipe in files:
         pipes.register(pipe, select.POLLIN)
-    while left:
+
+    open_pipes = len(files)
+    while open_pipes:
         for pipe, _ in pipes.poll():
             if data := os.read(pipe, KEPT):
-                with suppress(OSError):  # a full disk must not stop the guest
+                with suppress(OSError):  # a full disk must not stop the VM
                     _trim(files[pipe], len(data))
                     os.write(files[pipe], data)
             else:
                 pipes.unregister(pipe)
-                left -= 1
+                open_pipes -= 1

@@ -1,22 +1,26 @@
-"""Defines the local paths of clusterd-guests, and identifies the processes whose ids are stored there.
+"""Defines the local paths of clusterd-guests, and identifies the processes whose IDs are stored there.
 
-    RUN/NAME/           one QEMU process. NAME is the guest's number, or `NUMBER-disks` if it only copies disks.
-                        The helpers of images.py use `NUMBER-merge` and `import-PID`, and keep their `log` here.
-        process         the process id and start time
-        launch          the launch time, and the guest's configuration and disk sizes at that time
-        patience        exists if the guest is protected; see guests/config/ha_settings.py
-        relaxed         the boot time until which the guest needs no majority; see guests/core/planned_work.py
-        frozen, held    exist while the guest may be held for a copy; see quiescing.py
-        booted          exists once the guest has found a system to boot
+    RUN/NAME/           one QEMU process. NAME is the VM's ID, or `VMID-disks` if the process only copies disks.
+                        The helpers of images.py use `VMID-merge` and `import-PID`, and keep their `log` here.
+        process         the process ID and start time
+        launch          the launch time, and the VM's configuration and disk sizes at that time
+        patience        the grace period, only for an HA guest; see guests/config/ha_settings.py
+        relaxed         the boot time until which the VM needs no majority; see guests/core/planned_work.py
+        frozen, held    exist while the VM may be frozen or paused for copying its disks; see quiescing.py
+        booted          exists once the VM has found a system to boot
         output          locked until all of QEMU's output has been written to the console file and the log
         monitor, power  two QMP sockets: one for the service, and one for use during host shutdown
         serialN, agent  the sockets of the serial ports and of the guest agent
         keys/keys.psk   the TLS key of a transfer
-    RUN/NUMBER.console  the output of the guest's first serial port since its last start on this node
+    RUN/VMID.console    the output of the VM's first serial port since its last start on this node
     RUN/boot            the guests that have yet to be started after this boot
     RUN/planned         the planned work that this node knows of
-    STATE/NUMBER.log    events, and QEMU's messages
-    STATE/NUMBER.KIND   records that must survive a power failure. KIND: arrival, copy, draft, unchanged.
+    STATE/VMID.log      events, and QEMU's messages
+    STATE/VMID.KIND     records that must survive a power failure. KIND is one of:
+        arrival         an incoming migration; see guests/service/migration/incoming.py
+        copy            a replica; see guests/service/replication/replica_store.py
+        draft           a volume transaction; see guests/service/storage/volume_transaction.py
+        unchanged       the stamps of raw disks; see guests/service/transfer/raw_disk_stamps.py
 
 Only the service's user can access these directories.
 """
@@ -37,7 +41,7 @@ ALLOWED = Path("/etc/clusterd-storages")
 
 
 class Process(NamedTuple):
-    """A process. Its start time distinguishes it from later ones with the same id."""
+    """A process. Its start time distinguishes it from later ones with the same ID."""
 
     pid: int
     start: int
@@ -46,8 +50,9 @@ class Process(NamedTuple):
         """Return the process's state letter (proc(5)), or "" if it has exited."""
         with suppress(OSError):
             stat = read_stat(self.pid)
-            # The main thread of a killed process ends first. Others may still be writing to a disk.
-            if stat.start == self.start and not (stat.ended and stat.threads < 2):
+            # The main thread of a killed process exits first. Others may still be writing to a disk.
+            has_exited = stat.ended and stat.threads < 2
+            if stat.start == self.start and not has_exited:
                 return stat.state
         return ""
 
@@ -55,16 +60,18 @@ class Process(NamedTuple):
         return bool(self.state())
 
     def resident(self) -> int:
-        """Return the bytes of memory that the process uses, or 0 if it has ended."""
+        """Return the bytes of memory that the process uses, or 0 if it has exited."""
         with suppress(OSError):
-            return int(Path(f"/proc/{self.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+            fields = Path(f"/proc/{self.pid}/statm").read_text().split()
+            resident_pages = int(fields[1])
+            return resident_pages * os.sysconf("SC_PAGE_SIZE")
         return 0
 
     def is_paused(self) -> bool:
         return self.state() == "T"
 
     def send(self, number: int) -> None:
-        """Send a signal, unless the process has ended."""
+        """Send a signal, unless the process has exited."""
         with suppress(ProcessLookupError):
             handle = kernel.open_process(self.pid)
             try:
@@ -109,22 +116,35 @@ class HostPaths(NamedTuple):
         return self.state / f"{vmid}.{kind}"
 
     def recorded(self, kind: str) -> list[int]:
-        """Return the numbers of the guests that have a state file named `NUMBER.KIND` for this `kind`."""
+        """Return the IDs of the guests that have a state file named `VMID.KIND` for this `kind`."""
         return sorted(int(path.stem) for path in self.state.glob(f"*.{kind}") if path.stem.isdecimal())
 
     def process(self, name: str) -> Process | None:
         """Return the Process of the named QEMU instance, or None if it has exited."""
-        found = read_record(self.run / name / "process")
-        return Process(*found) if found and Process(*found).exists() else None
+        record = read_record(self.run / name / "process")
+        if not record:
+            return None
+        process = Process(*record)
+        return process if process.exists() else None
 
     def list_ha_guests(self) -> Iterator[tuple[str, Process, int, float]]:
-        """Yield (name, process, patience, end of planned work) for each running protected guest.
+        """Yield (name, process, grace period, end of planned work) for each running HA guest.
 
-        The patience is the number of seconds without a majority after which the guest is killed.
+        The grace period is the number of seconds without a majority after which the guest is killed. The end of planned
+        work is the boot time until which the guest needs no majority, or 0.
         """
         for path in self.run.glob("*/patience"):
-            if (grace_period := read_record(path)) and (process := self.process(path.parent.name)):
-                yield path.parent.name, process, grace_period, read_record(path.with_name("relaxed")) or 0.0
+            grace_period = read_record(path)
+            if not grace_period:
+                continue
+
+            name = path.parent.name
+            process = self.process(name)
+            if not process:
+                continue
+
+            relaxed_until = read_record(path.with_name("relaxed")) or 0.0
+            yield name, process, grace_period, relaxed_until
 
 
 def write_record(path: Path, value: object, *, durable: bool = False) -> None:
@@ -132,11 +152,12 @@ def write_record(path: Path, value: object, *, durable: bool = False) -> None:
 
     durable: True to wait until the file has been flushed to disk.
     """
-    fresh = path.with_name(f".{path.name}~")
-    fresh.write_text(json.dumps(value))
+    temporary = path.with_name(f".{path.name}~")
+    temporary.write_text(json.dumps(value))
     if durable:
-        sync_path(fresh)
-    fresh.replace(path)
+        sync_path(temporary)
+
+    temporary.replace(path)
     if durable:
         sync_path(path.parent)
 

@@ -9,13 +9,21 @@ import subprocess
 from clusterd.client import Failed
 
 QEMU = "qemu-system-x86_64"
-_PACKAGES = {QEMU: "qemu-system-x86", "qemu-img": "qemu-utils", "lvm": "lvm2", "zfs": "zfsutils-linux"}
-_PACKAGES |= {"ip": "iproute2", "bridge": "iproute2"}
+_PACKAGES = {
+    QEMU: "qemu-system-x86",
+    "qemu-img": "qemu-utils",
+    "lvm": "lvm2",
+    "zfs": "zfsutils-linux",
+    "ip": "iproute2",
+    "bridge": "iproute2",
+}
+"""Program -> its Debian package, if that has another name."""
 
 
 def find_program(name: str) -> str:
     """Return a program's path. Raises Failed if it is not installed."""
-    path = shutil.which(name, path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    search_path = os.environ.get("PATH", os.defpath)
+    path = shutil.which(name, path=f"{search_path}:/usr/sbin:/sbin")
     if path is None:
         raise Failed(f"{name} is not installed on {os.uname().nodename}", f"apt install {_PACKAGES.get(name, name)}")
     return path
@@ -26,6 +34,8 @@ def run_program(name: str, *words: object) -> str:
     command = [find_program(name), *map(str, words)]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, errors="replace", check=False)
     if done.returncode:
-        reason = done.stderr.strip().rpartition("\n")[2].strip() or f"exit status {done.returncode}"
-        raise Failed(f"{name} {words[0]} failed: {reason.removeprefix(f'{name}: ')}")
+        last_line = done.stderr.strip().rpartition("\n")[2].strip()
+        reason = last_line or f"exit status {done.returncode}"
+        reason = reason.removeprefix(f"{name}: ")
+        raise Failed(f"{name} {words[0]} failed: {reason}")
     return done.stdout

@@ -1,4 +1,4 @@
-"""Connects a guest's network card to a bridge of the host. Source: Linux, Documentation/networking/tuntap.rst."""
+"""Connects a VM's network interface to a bridge of the host. Source: Linux, Documentation/networking/tuntap.rst."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _VHOST = "/dev/vhost-net"
 class Tap(NamedTuple):
     """An open tap device.
 
-    mtu:   that of its bridge.
+    mtu:   its bridge's MTU.
     vhost: a descriptor of /dev/vhost-net, if the kernel moves the packets instead of QEMU.
     """
 
@@ -37,7 +37,7 @@ class Port(NamedTuple):
     """A tap device of the host.
 
     bridge:   the bridge to which it is connected; "" if there is none.
-    received: the bytes that the guest has sent.
+    received: the bytes that the VM has sent.
     """
 
     bridge: str
@@ -47,19 +47,25 @@ class Port(NamedTuple):
 def read_ports() -> dict[str, Port]:
     """Return the host's tap devices by name. Raises Failed."""
     links = json.loads(run_program("ip", "-statistics", "-json", "link", "show", "type", "tun"))
-    return {one["ifname"]: Port(one.get("master", ""), one["stats64"]["rx"]["bytes"]) for one in links if one}
+    ports = {}
+    for link in links:
+        if not link:  # ip prints an empty object for a device of another type
+            continue
+        ports[link["ifname"]] = Port(bridge=link.get("master", ""), received=link["stats64"]["rx"]["bytes"])
+    return ports
 
 
 def check_bridge(nic: Nic) -> int:
-    """Check that a network card's bridge is usable, and return the bridge's MTU.
+    """Check that a network interface's bridge is usable, and return the bridge's MTU.
 
-    Raises Unavailable if the bridge does not exist. Raises ConfigRefused if it is not a Linux bridge, or if the card
-    has a VLAN tag and the bridge is not VLAN-aware.
+    Raises Unavailable if the bridge does not exist. Raises ConfigRefused if it is not a Linux bridge, or if the
+    interface has a VLAN tag and the bridge is not VLAN-aware.
     """
     try:
         (link,) = json.loads(run_program("ip", "-details", "-json", "link", "show", "dev", nic.bridge))
     except Failed:
         raise Unavailable(f"{nic.key}: the bridge {nic.bridge} does not exist") from None
+
     details = link.get("linkinfo", {})
     if details.get("info_kind") != "bridge":
         raise ConfigRefused(f"{nic.key}: {nic.bridge} is not a Linux bridge")
@@ -70,7 +76,7 @@ def check_bridge(nic: Nic) -> int:
 
 
 def open_tap(name: str, nic: Nic, *, vhost: bool) -> Tap:
-    """Create a tap device on a network card's bridge.
+    """Create a tap device on a network interface's bridge.
 
     Closing its descriptor removes the device. This call blocks briefly. Raises Failed or OSError if the device cannot
     be set up. See `check_bridge` for the errors caused by an unusable bridge.
@@ -78,24 +84,29 @@ def open_tap(name: str, nic: Nic, *, vhost: bool) -> Tap:
     name:  the device name. If it contains `%d`, the kernel replaces that with a number.
     vhost: True to let the kernel move the packets, if it can.
     """
-    descriptor, accelerator = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC), None
+    descriptor = os.open("/dev/net/tun", os.O_RDWR | os.O_CLOEXEC)
     try:
         answer = fcntl.ioctl(descriptor, _SET_INTERFACE, _REQUEST.pack(name.encode(), _FLAGS))
-        name = _REQUEST.unpack(answer)[0].rstrip(b"\0").decode()
-        # A bridge adopts the lowest address of its ports, which would interrupt the host's own connections.
-        run_program("ip", "link", "set", "dev", name, "address", (b"\xfe" + os.urandom(5)).hex(":"))
+        padded_name, _ = _REQUEST.unpack(answer)
+        name = padded_name.rstrip(b"\0").decode()
+
+        # A bridge adopts the lowest MAC address of its ports, which would interrupt the host's own connections.
+        high_address = b"\xfe" + os.urandom(5)
+        run_program("ip", "link", "set", "dev", name, "address", high_address.hex(":"))
         mtu = attach_tap(name, nic)
     except BaseException:
         os.close(descriptor)
         raise
+
+    vhost_descriptor = None
     if vhost:
         with suppress(OSError):
-            accelerator = os.open(_VHOST, os.O_RDWR | os.O_CLOEXEC)
-    return Tap(name, descriptor, mtu, accelerator)
+            vhost_descriptor = os.open(_VHOST, os.O_RDWR | os.O_CLOEXEC)
+    return Tap(name, descriptor, mtu, vhost_descriptor)
 
 
 def attach_tap(name: str, nic: Nic) -> int:
-    """Make a tap device a port of its card's bridge, and return the bridge's MTU. Raises as `open_tap` does."""
+    """Connect a tap device to the bridge of `nic`, and return the bridge's MTU. Raises as `open_tap` does."""
     mtu = check_bridge(nic)
     run_program("ip", "link", "set", "dev", name, "down", "mtu", mtu, "master", nic.bridge)
     if nic.tag:

@@ -85,14 +85,21 @@ class Volumes:
         """Return a storage's location. Raises ConfigRefused unless it is in this host's allow list."""
         if storage is _STATE:
             return os.path.realpath(self._paths.state)
+
+        # A lab has no allow list.
         if self._paths.allowed is None:
-            return os.path.realpath(self._directory(storage)) if storage.kind == "dir" else storage.location
-        own = replace(storage, location=str(self._directory(storage))) if storage.kind == "dir" else storage
-        if (place := allow_list.location_of(own)) not in allow_list.read_allowed(self._paths.allowed):
+            if storage.kind == "dir":
+                return os.path.realpath(self._directory(storage))
+            return storage.location
+
+        if storage.kind == "dir":
+            storage = replace(storage, location=str(self._directory(storage)))
+        location = allow_list.location_of(storage)
+        if location not in allow_list.read_allowed(self._paths.allowed):
             host = os.uname().nodename
-            text = f"storage {storage.name}: root has not allowed {place} on {host}"
-            raise ConfigRefused(text, f"on {host}: {allow_list.advise(place)}")
-        return place
+            text = f"storage {storage.name}: root has not allowed {location} on {host}"
+            raise ConfigRefused(text, f"on {host}: {allow_list.advise(location)}")
+        return location
 
     def check_storage(self, storage: Storage) -> None:
         """Raise ConfigRefused if a storage is not allowed, and Unavailable if it cannot be used now."""
@@ -108,7 +115,8 @@ class Volumes:
         """Do the same as `check_storage`, and raise Unavailable if the file system of a directory is read-only."""
         self.check_storage(storage)
         with suppress(FileNotFoundError):  # it is created with its first volume
-            if os.statvfs(self.check_allowed(storage)).f_flag & os.ST_RDONLY:
+            location = self.check_allowed(storage)
+            if os.statvfs(location).f_flag & os.ST_RDONLY:
                 raise Unavailable(f"storage {storage.name} is read-only")
 
     def exists(self, volume: Volume) -> bool:
@@ -132,11 +140,14 @@ class Volumes:
     def create(self, volume: Volume, size: int, base: Volume | None = None) -> None:
         """Create a volume of `size` bytes. Raises Conflict if it exists.
 
-        base: a file or a thin volume on the same storage, whose content the new one shares. Without it, that is empty.
+        base: a file or a thin volume on the same storage, whose content the new volume shares. Without a base, the new
+              volume is empty.
         """
-        storage, name = volume.storage, volume.name
+        storage = volume.storage
+        name = volume.name
         if self.exists(volume):
             raise Conflict(f"the volume {volume} already exists", f"check and remove {self.path(volume)}")
+
         if storage.kind == "dir":
             with self._pin_directory(volume, create=True) as path:
                 backing = ["-u", "-b", f"../{base.name}", "-F", base.format] if base else []
@@ -146,9 +157,8 @@ class Volumes:
         elif storage.kind == "zfspool":
             run_program("zfs", "create", "-s", "-V", size, f"{storage.location}/{name}")
         elif storage.kind == "lvmthin":
-            run_program(
-                "lvm", "lvcreate", "-y", "-n", name, "-V", f"{size}b", "-T", f"{storage.location}/{storage.pool}"
-            )
+            pool = f"{storage.location}/{storage.pool}"
+            run_program("lvm", "lvcreate", "-y", "-n", name, "-V", f"{size}b", "-T", pool)
         else:
             run_program("lvm", "lvcreate", "-y", "-n", name, "-L", f"{size}b", storage.location)
 
@@ -157,6 +167,7 @@ class Volumes:
         storage = volume.storage
         if volume.format != "raw":
             return size
+
         with self.pin(volume) as pinned, pinned.open("r+b") as file:
             if file.seek(0, os.SEEK_END) >= size:
                 pass  # an earlier attempt was interrupted
@@ -181,14 +192,15 @@ class Volumes:
         storage = volume.storage
         if not self.exists(volume):
             return
+
         if storage.kind == "dir":
             with self._pin_directory(volume) as path:
                 path.unlink()
                 sync_path(path.parent)
             if storage is not _STATE:
                 folder = Path(self.check_allowed(storage), _inner_path(volume)).parent
-                with suppress(OSError), pin_folder(folder.parent) as above:  # the guest has other volumes
-                    (above / folder.name).rmdir()
+                with suppress(OSError), pin_folder(folder.parent) as parent:  # fails if the guest has other volumes
+                    (parent / folder.name).rmdir()
         elif storage.kind == "zfspool":
             run_program("zfs", "destroy", f"{storage.location}/{volume.name}")
         else:
@@ -199,6 +211,7 @@ class Volumes:
         storage = volume.storage
         if self.exists(to):
             raise Conflict(f"the volume {to} already exists", f"check and remove {self.path(to)}")
+
         if storage.kind == "dir":
             with self._pin_directory(volume) as path, self._pin_directory(to, create=True) as target:
                 path.rename(target)
@@ -215,6 +228,7 @@ class Volumes:
         storage = volume.storage
         if not self.exists(volume):
             raise Unavailable(f"the volume {volume} does not exist", f"expected at {self.path(volume)}")
+
         if storage.kind == "zfspool":
             run_program("udevadm", "settle")  # udev creates the path of a new volume
         elif storage.kind != "dir":
@@ -232,7 +246,8 @@ class Volumes:
         modify (see `is_private`): they could add such a reference afterwards.
         """
         self.activate(volume)
-        with self._pin_directory(volume) as path, pin_file(path, device=volume.storage.kind != "dir") as pinned:
+        is_device = volume.storage.kind != "dir"
+        with self._pin_directory(volume) as path, pin_file(path, device=is_device) as pinned:
             header = read_header(pinned) if volume.format == "qcow2" else Header()
             if header.has_data_file or (header.has_backing and not volume.base):
                 text = f"the volume {volume} refers to another file"
@@ -250,41 +265,50 @@ class Volumes:
         The base of a linked clone follows from the volume's name, never from its header. A clone that has been copied
         to another node is complete, and has no backing file.
         """
-        flags, opened = os.O_CLOEXEC | (os.O_DIRECT if direct else 0), list[int]()
-        modes = (os.O_RDONLY,) if read_only else (os.O_RDONLY, os.O_RDWR)
+        flags = os.O_CLOEXEC
+        if direct:
+            flags |= os.O_DIRECT
+
+        descriptors: list[int] = []
+        base = None
         with self.pin(volume) as pinned:
             try:
-                opened.extend(os.open(pinned, flags | mode) for mode in modes)
-                is_linked = volume.base and read_header(pinned).has_backing
-                base = self.open(volume.parent, direct=direct, read_only=True) if is_linked else None
+                descriptors.append(os.open(pinned, flags | os.O_RDONLY))
+                if not read_only:
+                    descriptors.append(os.open(pinned, flags | os.O_RDWR))
+                if volume.base and read_header(pinned).has_backing:
+                    base = self.open(volume.parent, direct=direct, read_only=True)
             except (ClientError, OSError) as error:
-                for descriptor in opened:
+                for descriptor in descriptors:
                     os.close(descriptor)
                 if isinstance(error, OSError) and error.errno == errno.EINVAL and direct:
                     text = f"the file system of {self.path(volume)} does not support cache=none"
                     raise Failed(text, "add cache=writeback to the disk's line") from None
                 raise
-        return Image(tuple(opened), volume.format, volume.storage.kind != "dir", direct, volume.window, base)
+
+        is_device = volume.storage.kind != "dir"
+        return Image(tuple(descriptors), volume.format, is_device, direct, volume.window, base)
 
     def identify(self, volume: Volume) -> str:
-        """Return an id for a volume, or "" if the volume does not exist.
+        """Return an ID for a volume, or "" if the volume does not exist.
 
-        Two hosts get the same id only if they access the same volume.
+        Two hosts get the same ID only if they access the same volume.
         """
         if volume.storage.kind == "zfspool" or not self.exists(volume):  # no two hosts can import a pool
             return ""
         if volume.storage.kind == "dir":
             return str(self.stat(volume).st_ino)
-        return run_program(
-            "lvm", "lvs", "--noheadings", "-o", "lv_uuid", f"{volume.storage.location}/{volume.name}"
-        ).strip()
+        logical_volume = f"{volume.storage.location}/{volume.name}"
+        return run_program("lvm", "lvs", "--noheadings", "-o", "lv_uuid", logical_volume).strip()
 
     def has_snapshots(self, volume: Volume) -> bool:
         """Return True if a volume has snapshots. Copying the volume would lose them."""
         if volume.storage.kind == "zfspool":
             self.check_allowed(volume.storage)
             dataset = f"{volume.storage.location}/{volume.name}"
-            return bool(run_program("zfs", "list", "-H", "-t", "snapshot", "-o", "name", dataset).strip())
+            snapshots = run_program("zfs", "list", "-H", "-t", "snapshot", "-o", "name", dataset)
+            return bool(snapshots.strip())
+
         if volume.format != "qcow2":
             return False
         with self.pin(volume) as pinned:
@@ -307,11 +331,12 @@ class Volumes:
 
         create: create the directory if it is missing.
         """
-        place = self.check_allowed(volume.storage)
+        location = self.check_allowed(volume.storage)
         if volume.storage.kind != "dir":
             yield _device_path(volume)
             return
-        path = Path(place, _inner_path(volume))
+
+        path = Path(location, _inner_path(volume))
         with pin_folder(path.parent, create=create) as folder:
             yield folder / path.name
 
@@ -320,9 +345,12 @@ class Volumes:
         if storage is _STATE:
             return self._paths.state
         lab = self._paths.lab
-        return lab / "guests/storage" / storage.name if lab and not storage.shared else Path(storage.location)
+        if lab and not storage.shared:
+            return lab / "guests/storage" / storage.name
+        return Path(storage.location)
 
     def _list_devices(self, storage: Storage) -> list[str]:
+        """Return the names of the volumes on a ZFS or LVM storage. Raises Unavailable if they cannot be listed."""
         self.check_allowed(storage)
         try:
             if storage.kind == "zfspool":
@@ -341,7 +369,8 @@ def _inner_path(volume: Volume) -> Path:
 
 
 def _device_path(volume: Volume) -> Path:
-    return Path("/dev/zvol" if volume.storage.kind == "zfspool" else "/dev", volume.storage.location, volume.name)
+    devices = "/dev/zvol" if volume.storage.kind == "zfspool" else "/dev"
+    return Path(devices, volume.storage.location, volume.name)
 
 
 def _create_image(path: Path, image_format: str, size: int, options: list[str]) -> None:
@@ -351,13 +380,14 @@ def _create_image(path: Path, image_format: str, size: int, options: list[str]) 
     swap in a malicious header before then. A qcow2 image is therefore built in memory, and then copied to `path`.
     """
     with (
-        open(kernel.create_memory_file("image"), "rb") as transaction,  # noqa: PTH123
+        open(kernel.create_memory_file("image"), "rb") as in_memory,  # noqa: PTH123
         open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600), "wb") as file,  # noqa: PTH123
     ):
         try:
-            target = file if image_format == "raw" else transaction
+            # qemu-img creates a raw image in place. The file in memory then stays empty, and nothing is copied.
+            target = file if image_format == "raw" else in_memory
             run_program("qemu-img", "create", "-q", "-f", image_format, *options, "--", name_of(target.fileno()), size)
-            shutil.copyfileobj(transaction, file)
+            shutil.copyfileobj(in_memory, file)
             file.flush()
         except (Failed, OSError):
             path.unlink(missing_ok=True)
@@ -384,7 +414,11 @@ def read_header(path: Path) -> Header:
     Source: QEMU's docs/interop/qcow2, "Header".
     """
     with path.open("rb") as file:
-        magic, version, backing, snapshots, features = _QCOW2.unpack(file.read(_QCOW2.size).ljust(_QCOW2.size, b"\0"))
+        start = file.read(_QCOW2.size).ljust(_QCOW2.size, b"\0")
+
+    magic, version, backing_offset, snapshots, features = _QCOW2.unpack(start)
     if magic != b"QFI\xfb":
         return Header()
-    return Header(bool(backing), bool(version > 2 and features & _EXTERNAL_DATA), snapshots)
+
+    has_data_file = version > 2 and bool(features & _EXTERNAL_DATA)  # version 2 has no feature bits
+    return Header(has_backing=bool(backing_offset), has_data_file=has_data_file, snapshots=snapshots)
