@@ -1,1 +1,1 @@
-"""Stops protected guests on a node without quorum, before other nodes restart them."""
+"""Stops HA guests on a node without quorum, before other nodes restart them."""

@@ -1,9 +1,9 @@
-"""Kills this node's protected guests once it has been without a majority for too long (guests/core/timing.py).
+"""Kills this node's HA guests once it has been without a majority for too long (guests/core/timing.py).
 
-This guard runs as a small separate process, so that restarting clusterd-guests does not affect any guest. It controls
-QEMU with signals, because QEMU's monitor may hang. Whenever the guard exits, systemd starts
-clusterd-guests-fence.service, which kills all protected guests. It is therefore never restarted, but replaced: the new
-process becomes the service's main one before it ends the old one.
+The fencer runs as a small separate process, so that restarting clusterd-guests does not affect any guest. It controls
+QEMU with signals, because QEMU's monitor may hang. Whenever the fencer exits, systemd starts
+clusterd-guests-fence.service, which kills all HA guests. The fencer is therefore never restarted, but replaced: the new
+process becomes the service's main process before it kills the old one.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ UNIT = "clusterd-guests-guard.service"
 _INTERVAL = 0.1  # seconds between two queries to the daemon
 _TIMEOUT = 0.3  # seconds to wait for its answer
 _RECOUNT_INTERVAL = 5.0  # seconds after which the configured votes are read again
-_REPLACE_TIMEOUT = 10.0  # seconds for which a new guard waits for a majority
+_REPLACE_TIMEOUT = 10.0  # seconds for which a new fencer waits for a majority
 
 
 def boot_time() -> float:
@@ -40,19 +40,22 @@ def boot_time() -> float:
 
 
 class Fencer:
-    """Kills each protected guest of this node whose patience has run out."""
+    """Kills each HA guest of this node whose grace period has run out."""
 
     def __init__(self, cluster: Client, paths: HostPaths, log: BoundLogger) -> None:
         self._cluster = cluster
         self._paths = paths
         self._log = log
         self._isolation = Isolation(boot_time())
-        self._votes = 0  # the configured ones
-        self._counted: tuple[object, float] = None, 0.0  # the ring with its votes, and the time, of that count
         self._killed: set[Process] = set()
 
+        # The configured votes are counted again only when the ring changes, or the count is old.
+        self._configured_votes = 0
+        self._counted_ring: object = None
+        self._counted_at = 0.0
+
     def enforce(self) -> bool:
-        """Query the quorum state once, and kill the protected guests whose patience has run out.
+        """Query the quorum state once, and kill the HA guests whose grace period has run out.
 
         Return False if a QEMU process has been killed but has not exited yet.
         """
@@ -66,6 +69,7 @@ class Fencer:
                 self._log.warning(
                     f"VM {name}: fenced (killed): no majority for {grace_period} s; another node may start it"
                 )
+
         self._killed = {process for process in self._killed if process.exists()}
         return not self._killed
 
@@ -79,33 +83,41 @@ class Fencer:
     def _ask_majority(self) -> bool:
         with suppress(ClientError):
             verdict = self._cluster.quorum()
-            (counted, when), ring = self._counted, (verdict["ring_id"], verdict["votes"])
-            if ring != counted or boot_time() > when + _RECOUNT_INTERVAL:
-                self._votes = configured_votes(self._cluster.status())
-                self._counted = ring, boot_time()
-            return has_majority(verdict, self._votes)
+            ring = (verdict["ring_id"], verdict["votes"])
+            is_outdated = boot_time() > self._counted_at + _RECOUNT_INTERVAL
+            if ring != self._counted_ring or is_outdated:
+                self._configured_votes = configured_votes(self._cluster.status())
+                self._counted_ring = ring
+                self._counted_at = boot_time()
+            return has_majority(verdict, self._configured_votes)
         return False
 
 
 def run_fencer(socket: str, paths: HostPaths, log: BoundLogger, replaces: int = 0) -> NoReturn:
-    """Run the guard until the process is killed.
+    """Run the fencer until the process is killed.
 
-    replaces: the process id of a running guard. If this node gets no majority, that one stays, and this one exits.
+    replaces: the process ID of a running fencer, or 0. If this node gets no majority, the old fencer keeps running,
+              and the new one exits.
     """
     old = Process(replaces, read_stat(replaces).start) if replaces else None
     if old is not None and not paths.in_lab:
         _leave_reload(old)
-    fencer, notifier = Fencer(Client(socket, timeout=_TIMEOUT, name="clusterd-guests"), paths, log), Notifier()
+
+    cluster = Client(socket, timeout=_TIMEOUT, name="clusterd-guests")
+    fencer = Fencer(cluster, paths, log)
+    notifier = Notifier()
     if not paths.in_lab:
         realtime.schedule_realtime(log)
         realtime.lock_memory(log)
+
     if old is not None:
         deadline = Deadline(_REPLACE_TIMEOUT)
-        while not fencer.ask():  # only the old guard knows for how long the majority has been missing
+        while not fencer.ask():  # only the old fencer knows for how long the majority has been missing
             if not deadline.sleep(_INTERVAL):
                 sys.exit("the fencer was not replaced: this node is not part of a majority")
         notifier.become_main()
         old.send(signal.SIGKILL)
+
     notifier.ready("ready to fence HA guests")
     while True:
         if fencer.enforce():
@@ -114,10 +126,14 @@ def run_fencer(socket: str, paths: HostPaths, log: BoundLogger, replaces: int = 
 
 
 def _leave_reload(old: Process) -> None:
-    """Continue in a child process. The parent is systemd's reload command, which exits when one of the guards has."""
-    if child := os.fork():
-        while old.exists():
-            if os.waitpid(child, os.WNOHANG)[0]:
-                os._exit(1)
-            time.sleep(_INTERVAL)
-        os._exit(0)
+    """Continue in a child process. The parent is systemd's reload command, and waits until either fencer has exited."""
+    child = os.fork()
+    if not child:
+        return
+
+    while old.exists():
+        exited_pid, _ = os.waitpid(child, os.WNOHANG)
+        if exited_pid:
+            os._exit(1)
+        time.sleep(_INTERVAL)
+    os._exit(0)

@@ -16,12 +16,15 @@ def find_obstacle() -> str:
     """Return the reason why a watchdog would fail to reset this host in time, or "" if all is well. Blocks briefly."""
     if not Path("/sys/fs/cgroup/cgroup.controllers").exists():
         return "it does not use cgroup v2, which fencing needs"
+
     devices = sorted(_DEVICES.glob("watchdog*"))
     if not devices:
         return "it has no watchdog device: load the driver for its hardware watchdog, or the module softdog"
-    asked = systemctl("show", "--value", "--property=RuntimeWatchdogUSec")
-    if asked.stdout.strip() in ("", "0", "infinity"):
+
+    setting = systemctl("show", "--value", "--property=RuntimeWatchdogUSec")
+    if setting.stdout.strip() in ("", "0", "infinity"):
         return f"systemd does not use its watchdog: {HINT}"
+
     for device in devices:
         with suppress(OSError, ValueError):
             is_active = (device / "state").read_text().strip() == "active"

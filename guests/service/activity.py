@@ -16,7 +16,8 @@ from guests.cluster.calls import Call
 Answer = dict[str, object]
 """The result of an operation. Its keys are a format, which tests/guests/test_formats.py pins."""
 _T = TypeVar("_T")
-_PROGRESS_INTERVAL, _CHECK_INTERVAL = 1.0, 0.2  # seconds
+_PROGRESS_INTERVAL = 1.0  # seconds between two progress messages
+_CHECK_INTERVAL = 0.2  # seconds between two checks for an abort while waiting
 
 
 class Busy(Conflict):
@@ -61,7 +62,7 @@ SERVICE = Caller()
 class Activity:
     """An operation in progress on a guest. It continues even if its caller disconnects.
 
-    what:      a description for the error "guest 100 is busy: ...", such as `it is starting`.
+    what:      a description for the error "VM 100 is busy: ...", such as `it is starting`.
     state:     the guest state to report during the operation, or "" to report the actual state.
     peer:      the other node of a transfer.
     detail:    the latest progress message.
@@ -85,7 +86,9 @@ class Activity:
 
     @property
     def is_ending(self) -> bool:
-        return bool(self.aborted) or (self.caller.call is not None and self.caller.call.cancelled)
+        """True if the operation has been aborted, or its caller has cancelled it."""
+        call = self.caller.call
+        return bool(self.aborted) or (call is not None and call.cancelled)
 
     def check(self) -> None:
         """Raise Aborted if the operation should end. Call this at every point at which aborting is safe."""
@@ -103,9 +106,11 @@ class Activity:
     async def run(self, text: str, work: Callable[[], _T]) -> _T:
         """Run long, blocking work in a thread, and report `text` as the progress meanwhile."""
         running = asyncio.ensure_future(asyncio.to_thread(work))
-        while not (await asyncio.wait([running], timeout=_PROGRESS_INTERVAL))[0]:
+        while True:
+            done, _ = await asyncio.wait([running], timeout=_PROGRESS_INTERVAL)
+            if done:
+                return running.result()
             await self.progress(text)
-        return running.result()
 
     async def step(self, text: str) -> None:
         """Report a completed step to the caller."""
@@ -126,5 +131,6 @@ class Activity:
     def on_doubt(self) -> None:
         """Report that the guest stays paused until a majority decides which node owns it."""
         if self.state != "undecided":
-            self.state, self.detail = "undecided", "paused until the cluster has more than half of all votes"
+            self.state = "undecided"
+            self.detail = "paused until the cluster has more than half of all votes"
             self.on_change()

@@ -46,16 +46,16 @@ _ABORT_TIMEOUT = 30.0  # seconds to wait for the end of an operation that was ab
 class Host:
     """The state of clusterd-guests on one node.
 
-    instances:     guest number -> its QEMU process. A process that has just exited may still be listed.
-    activities:    guest number -> the operation in progress.
-    troubles:      (guest number, subject) -> the problem to report.
+    instances:     guest ID -> its QEMU process. A process that has just exited may still be listed.
+    activities:    guest ID -> the operation in progress.
+    troubles:      (guest ID, subject) -> the problem to report.
     refused:       the storages that root does not allow here.
-    unable:        guest number -> why this node could not take it over.
-    pending:       guest number -> the keys that take effect at its next start.
-    restarted:     guest number -> when it was taken over after a failure, and its memory in MiB.
+    unable:        guest ID -> why it could not fail over to this node.
+    pending:       guest ID -> the keys that take effect at its next start.
+    restarted:     guest ID -> when it failed over to this node, and its memory in MiB.
     shutting_down: the guests that a user has asked to shut down. They are not restarted automatically, even if the
                    shutdown takes longer than its timeout.
-    planned:       the planned work for which the guard is relaxed.
+    planned:       the planned work for which the fencer is relaxed.
     changed:       an event that wakes the supervisor. It is set when a guest, its configuration file or the cluster
                    may have changed.
     """
@@ -65,12 +65,14 @@ class Host:
     ) -> None:
         self.cluster = AsyncClient(socket, name="clusterd-guests")
         self.exchange = Exchange(self.cluster, lambda call, request: on_request(self, call, request))
-        self.paths, self.log = paths, log
+        self.paths = paths
+        self.log = log
         self.changed = asyncio.Event()
         self.volumes = Volumes(paths)
         self.launcher = Launcher(paths, self.volumes, self.changed.set)
         self.replicas = ReplicaStore(paths, self.volumes)
         self.storage_work = StorageWork()
+
         self.instances: dict[int, Instance] = {}
         self.activities: dict[int, Activity] = {}
         self.troubles: dict[tuple[int, str], Trouble] = {}
@@ -79,14 +81,18 @@ class Host:
         self.pending: dict[int, list[str]] = {}
         self.restarted: dict[int, tuple[float, int]] = {}
         self.shutting_down: set[int] = set()
+        self.is_stopping = False
+
         self.absences = Absences()
         self.planned = PlannedWork(*(read_record(paths.run / "planned") or ()))
-        self.renewing_fencer, self.has_new_fencer = asyncio.Lock(), False
-        self.is_stopping = False
+        self.renewing_fencer = asyncio.Lock()
+        self.has_new_fencer = False
+
         self._tasks: set[asyncio.Task[None]] = set()
         self._findings: dict[str, list[Trouble]] = {}
         self._publishing = asyncio.Lock()
-        self._published: tuple[Report | None, float] = None, 0.0
+        self._published: Report | None = None
+        self._published_at = 0.0
 
     def spawn(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[None]:
         """Run a coroutine in the background, and log its failure."""
@@ -106,6 +112,7 @@ class Host:
         return task
 
     def running(self, vmid: int) -> Instance | None:
+        """Return a guest's QEMU process, or None if it has none or the process has exited."""
         instance = self.instances.get(vmid)
         return None if instance is None or instance.ended.is_set() else instance
 
@@ -126,39 +133,58 @@ class Host:
         If the aborted operation does not end in time and `rank` is URGENT, the guest's QEMU process is killed.
         Otherwise, a compromised QEMU could stall the aborted operation forever.
         """
-        deadline = time.monotonic() + _ABORT_TIMEOUT
-        while (other := self.activities.get(vmid)) is not None:
-            yields = other.rank < rank or other.is_ending or other.is_brief
-            is_stuck = yields and other.state != "undecided" and time.monotonic() > deadline
-            if is_stuck and rank is Rank.URGENT and (instance := self.running(vmid)) is not None:
-                self.note(vmid, f"is killed, because it has been busy for too long: {other.what}")
-                await instance.kill()
-                deadline = time.monotonic() + _ABORT_TIMEOUT
-                continue
-            if not yields or other.state == "undecided" or time.monotonic() > deadline:
-                raise Busy(f"VM {vmid} is busy: {other.what}", other.detail, busy=True)
-            other.aborted = other.aborted or what
-            with suppress(TimeoutError):
-                await asyncio.wait_for(other.ended.wait(), 1.0)
+        # Nothing may be awaited between finding the guest free and reserving it.
+        await self._wait_until_free(vmid, what, rank)
         if self.is_stopping:
             raise Failed("clusterd-guests is stopping")
-        activity = self.activities[vmid] = Activity(vmid, what, caller, rank, self.changed.set, state, peer)
+        activity = Activity(vmid, what, caller, rank, self.changed.set, state, peer)
+        self.activities[vmid] = activity
         self.changed.set()
+
         log = self.paths.log(vmid)
-        logged = log.stat().st_size if log.exists() else 0
+        log_offset = log.stat().st_size if log.exists() else 0
         try:
             yield activity
         except QemuGone as error:
-            with suppress(ClientError):
-                if not error.hint and log.exists():  # a clone occupies two guests, and the new one has no log
-                    last = last_message(log, logged, only_errors=True)
-                    me, words = (await tree.require_node(self.cluster))["name"], last and f"; its last message: {last}"
-                    error = QemuGone(f"{me}: {error.message}{words}", f"see {log} on {me}")
-            raise error from None
+            raise await self._explain_exit(error, log, log_offset) from None
         finally:
             del self.activities[vmid]
             activity.ended.set()
             self.changed.set()
+
+    async def _wait_until_free(self, vmid: int, what: str, rank: Rank) -> None:
+        """Return once no operation is running on a guest, after aborting one if that is allowed. Raises Busy."""
+        deadline = time.monotonic() + _ABORT_TIMEOUT
+        while (other := self.activities.get(vmid)) is not None:
+            will_end = other.rank < rank or other.is_ending or other.is_brief
+            is_worth_waiting = will_end and other.state != "undecided"
+            is_overdue = time.monotonic() > deadline
+
+            if is_worth_waiting and is_overdue and rank is Rank.URGENT:
+                instance = self.running(vmid)
+                if instance is not None:
+                    self.note(vmid, f"is killed, because it has been busy for too long: {other.what}")
+                    await instance.kill()
+                    deadline = time.monotonic() + _ABORT_TIMEOUT
+                    continue
+            if not is_worth_waiting or is_overdue:
+                raise Busy(f"VM {vmid} is busy: {other.what}", other.detail, busy=True)
+
+            other.aborted = other.aborted or what
+            with suppress(TimeoutError):
+                await asyncio.wait_for(other.ended.wait(), 1.0)
+
+    async def _explain_exit(self, error: QemuGone, log: Path, log_offset: int) -> QemuGone:
+        """Return the error with this node's name and QEMU's last error message after `log_offset`, if possible."""
+        with suppress(ClientError):
+            if not error.hint and log.exists():  # a clone occupies two guests, and the new one has no log
+                message = last_message(log, log_offset, only_errors=True)
+                node_name = (await tree.require_node(self.cluster))["name"]
+                text = f"{node_name}: {error.message}"
+                if message:
+                    text += f"; its last message: {message}"
+                return QemuGone(text, f"see {log} on {node_name}")
+        return error
 
     async def require_own(self, vmid: int, *, even_if_held: bool = False) -> Guest:
         """Read a guest's configuration linearizably, check that this node may operate on it, and return the guest.
@@ -167,20 +193,27 @@ class Host:
         guest belongs to another node, is locked, or is on hold after a restore (unless `even_if_held` is True).
         """
         guest = await tree.require_guest(self.cluster, vmid)
-        if guest.node != (await tree.require_node(self.cluster))["name"]:
+        this_node = await tree.require_node(self.cluster)
+        if guest.node != this_node["name"]:
             raise Conflict(f"VM {vmid} now belongs to {guest.node}", "run the command again")
+
         if lock := guest.keys.get("lock"):
-            hint = f"if no other program uses it, remove that line: clusterctl fs edit {guest.path}"
-            if guest.text.startswith(renumbering_lock(old := lock.removeprefix("renumber-")[:10])):
-                hint = f"to complete the change of its ID, run `clusterctl guest renumber {old} {vmid}`"
+            old_id = lock.removeprefix("renumber-")[:10]
+            if guest.text.startswith(renumbering_lock(old_id)):
+                hint = f"to complete the change of its ID, run `clusterctl guest renumber {old_id} {vmid}`"
+            else:
+                hint = f"if no other program uses it, remove that line: clusterctl fs edit {guest.path}"
             raise Conflict(f"{vmid}.conf has the line `lock: {lock[:40]}`", hint)
+
         if not even_if_held:
             await tree.require_released(self.cluster, vmid)
         return guest
 
     async def read_storages(self) -> Storages:
-        text = (await tree.read_file(self.cluster, STORAGES)).text
-        return Storages(text, (await tree.require_node(self.cluster))["name"])
+        """Return the cluster's storages, as this node sees them."""
+        storage_file = await tree.read_file(self.cluster, STORAGES)
+        this_node = await tree.require_node(self.cluster)
+        return Storages(storage_file.text, this_node["name"])
 
     def note(self, vmid: int, text: str) -> None:
         """Add a line to both the guest's log and the service's log."""
@@ -191,7 +224,7 @@ class Host:
     async def announce(self, activity: Activity, text: str) -> None:
         """Record an event in the guest's log, the service's log and the cluster's history.
 
-        text: the event without its subject, such as `was started`. The guest's number is put in front of it.
+        text: the event without its subject, such as `was started`. The guest's ID is put in front of it.
         """
         user = activity.caller.user  # only a claim; the daemon has recorded the request with the real caller
         self.note(activity.vmid, f"{text} (by {user})" if user else text)
@@ -207,94 +240,121 @@ class Host:
 
     def set_trouble(self, vmid: int, subject: str, trouble: Trouble | None) -> None:
         """Set the problem to report for a guest under the key `subject`. If `trouble` is None, clear the problem."""
-        known = self.troubles.pop((vmid, subject), None)
-        if trouble is not None:
-            since = known.since if known is not None and known.code == trouble.code else int(time.time())
-            trouble = trouble._replace(since=since, guest=vmid)
-        if trouble != known:
+        previous = self.troubles.pop((vmid, subject), None)
+        if trouble is None:
+            if previous is not None:
+                self.changed.set()
+            return
+
+        # A problem that persists keeps its start time.
+        since = previous.since if previous is not None and previous.code == trouble.code else int(time.time())
+        trouble = trouble._replace(since=since, guest=vmid)
+        if trouble != previous:
             self.changed.set()
-            if trouble is not None:
-                self.note(vmid, f"{trouble.severity}: {trouble.text}")
-        if trouble is not None:
-            self.troubles[vmid, subject] = trouble
+            self.note(vmid, f"{trouble.severity}: {trouble.text}")
+        self.troubles[vmid, subject] = trouble
 
     def set_findings(self, source: str, troubles: Iterable[Trouble]) -> None:
         """Replace the problems that one repeated check has found. Those that persist keep their start time."""
-        known = self._findings.get(source, [])
-        since = {(one.code, one.guest): one.since for one in known}
-        found = [one._replace(since=since.get((one.code, one.guest), int(time.time()))) for one in troubles]
-        if found != known:
-            self._findings[source] = found
+        previous = self._findings.get(source, [])
+        start_times = {(trouble.code, trouble.guest): trouble.since for trouble in previous}
+
+        current = []
+        for trouble in troubles:
+            since = start_times.get((trouble.code, trouble.guest), int(time.time()))
+            current.append(trouble._replace(since=since))
+
+        if current != previous:
+            self._findings[source] = current
             self.changed.set()
 
     async def publish(self) -> None:
         """Publish this node's report if it has changed or would soon expire."""
         async with self._publishing:
-            states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
-            busy = {vmid: state for vmid, state in states.items() if state != GuestState()}
+            all_states = {vmid: self._state_of(vmid) for vmid in sorted({*self.instances, *self.activities})}
+            states = {vmid: state for vmid, state in all_states.items() if state != GuestState()}
             now = int(time.time())
-            failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
-            self.set_findings("stalls", _find_stalls(busy, failed))
-            troubles = sorted(chain(self.troubles.values(), *self._findings.values()))
-            report = Report(0, 0, busy, self.replicas.times(), troubles, self.refused, self.unable, LEVEL)
-            last, when = self._published
-            if report != last or time.monotonic() > when + reports.INTERVAL / 2:
-                data = report._replace(time=now, memory=available_memory()).encode()
-                with suppress(ClientError):
-                    await self.cluster.set_value(STOP_RANK_KEY, self._encode_rank(busy))
-                    await self.cluster.set_value(reports.KEY, data)
-                    self._published = report, time.monotonic()
 
-    def _encode_rank(self, busy: dict[int, GuestState]) -> bytes:
-        """Return the value for STOP_RANK_KEY, by which a shutdown waits for these guests. Empty if all are off."""
-        ranks = [rank_of(one.text) if (one := self.running(vmid)) else MAX_STOP_RANK for vmid in busy]
+            disk_failed = {vmid for vmid, instance in self.instances.items() if instance.status == "io-error"}
+            self.set_findings("stalls", _find_stalls(states, disk_failed))
+            troubles = sorted(chain(self.troubles.values(), *self._findings.values()))
+
+            # The time and the free memory always change, so they are left out of the comparison.
+            report = Report(0, 0, states, self.replicas.times(), troubles, self.refused, self.unable, LEVEL)
+            expires_soon = time.monotonic() > self._published_at + reports.INTERVAL / 2
+            if report == self._published and not expires_soon:
+                return
+
+            data = report._replace(time=now, memory=available_memory()).encode()
+            with suppress(ClientError):
+                await self.cluster.set_value(STOP_RANK_KEY, self._encode_rank(states))
+                await self.cluster.set_value(reports.KEY, data)
+                self._published = report
+                self._published_at = time.monotonic()
+
+    def _encode_rank(self, vmids: Iterable[int]) -> bytes:
+        """Return the value for STOP_RANK_KEY, by which a shutdown waits for these guests. Empty if there are none."""
+        ranks = []
+        for vmid in vmids:
+            instance = self.running(vmid)
+            ranks.append(rank_of(instance.text) if instance else MAX_STOP_RANK)
         return max(ranks).to_bytes(4, "big") if ranks else b""
 
     def on_reconnect(self) -> None:
         """Schedule this node's report to be published again, because a restarted daemon has lost it."""
-        self._published = None, 0.0
+        self._published = None
+        self._published_at = 0.0
         self.changed.set()
 
     def _state_of(self, vmid: int) -> GuestState:
-        instance, activity = self.running(vmid), self.activities.get(vmid)
+        instance = self.running(vmid)
+        activity = self.activities.get(vmid)
         since = instance.since if instance else 0
         if activity is not None and activity.state:
             return GuestState(activity.state, since, activity.peer, activity.detail)
         if instance is None:
             return GuestState()
+
         if instance.process.is_paused():
             return GuestState("paused", since, detail="a signal has stopped its QEMU process")
         if instance.status == "running":
-            pending, addresses = " ".join(self.pending.get(vmid, [])[:8])[:120], " ".join(instance.addresses)
-            return GuestState("running", since, pending=pending, addresses=addresses)
+            pending_keys = self.pending.get(vmid, [])[:8]
+            pending = " ".join(pending_keys)[:120]
+            return GuestState("running", since, pending=pending, addresses=" ".join(instance.addresses))
         if instance.status == "suspended":
             return GuestState("paused", since, detail="it has suspended itself")
-        return GuestState("paused", since, detail=_DISK_ERROR * (instance.status == "io-error"))
+        if instance.status == "io-error":
+            return GuestState("paused", since, detail=_DISK_ERROR)
+        return GuestState("paused", since)
 
 
 def _find_stalls(states: dict[int, GuestState], disk_failed: set[int]) -> Iterator[Trouble]:
     """Yield a problem for each guest that stays paused until an administrator intervenes."""
     for vmid, state in states.items():
         if state.state == "undecided":
-            fix = "Bring the nodes back. If lost: clusterctl recover, then clusterctl node remove NODE --force"
             text = f"VM {vmid} is paused: its migration cannot finish without a majority of the votes"
+            fix = "Bring the nodes back. If lost: clusterctl recover, then clusterctl node remove NODE --force"
             yield Trouble("error", text, fix, code="guest_undecided", guest=vmid)
         elif state.state == "paused" and vmid in disk_failed:
-            text, fix = (
-                f"VM {vmid} is paused: {_DISK_ERROR}",
-                f"Free up disk space, then: clusterctl guest start {vmid}",
-            )
+            text = f"VM {vmid} is paused: {_DISK_ERROR}"
+            fix = f"Free up disk space, then: clusterctl guest start {vmid}"
             yield Trouble("error", text, fix, code="guest_disk_error", guest=vmid)
 
 
 def available_memory() -> int:
     """Return how much memory this host can give to new processes without swapping, in MiB."""
-    return int(Path("/proc/meminfo").read_text().partition("MemAvailable:")[2].split()[0]) >> 10
+    meminfo = Path("/proc/meminfo").read_text()
+    kibibytes = int(meminfo.partition("MemAvailable:")[2].split()[0])
+    return kibibytes >> 10
 
 
 def require_memory(machine: Machine, reserved: int = 0) -> None:
-    """Raise Failed if this host has less memory available than a guest may use. reserved: MiB for other guests."""
-    if machine.memory > (available := max(0, available_memory() - reserved)):
+    """Raise Failed if this host has less memory available than a guest may use.
+
+    reserved: the MiB to keep free for other guests.
+    """
+    available = max(0, available_memory() - reserved)
+    if machine.memory > available:
         text = f"the VM needs {machine.memory} MiB of memory, but only {available} MiB are available"
         raise Failed(text, f"stop other guests, or run `clusterctl guest set {machine.vmid} memory=MIB`")
 
@@ -303,6 +363,6 @@ def as_client_error(error: ClientError | OSError) -> ClientError:
     """Convert an OSError to a ClientError with a readable message. Return a ClientError unchanged."""
     if isinstance(error, ClientError):
         return error
-    return Failed(
-        f"{error.filename}: {error.strerror}" if error.filename else error.strerror or str(error) or "timed out"
-    )
+    if error.filename:
+        return Failed(f"{error.filename}: {error.strerror}")
+    return Failed(error.strerror or str(error) or "timed out")

@@ -71,56 +71,80 @@ _CHECK = "see its log, and run `clusterctl guest list` to see what was changed"
 
 
 def on_request(host: Host, call: Call, request: dict[str, Any]) -> None:
+    """Run the requested operation in the background, and send its result or error to the caller."""
     host.spawn(_answer(host, call, request))
 
 
 async def _answer(host: Host, call: Call, request: dict[str, Any]) -> None:
     try:
         await call.send("accepted")
-        try:
-            kind, fields = "done", await _run(host, call, request)
-        except ClientError as error:
-            kind, fields = "error", (await _blame_planned_work(host, error)).as_dict()
-        except OSError as error:  # "No space left on device" does not say where
-            text = as_client_error(error).message
-            with suppress(ClientError):
-                text = f"{(await require_node(host.cluster))['name']}: {text}"
-            kind, fields = "error", Failed(text).as_dict()
-        except Exception:
-            host.log.exception("internal error")
-            kind, fields = "error", OutcomeUnknown("internal error in clusterd-guests", _CHECK).as_dict()
+        outcome = await _find_outcome(host, call, request)
         await host.publish()  # so that the caller's next command sees the result
-        await call.send(kind, **fields)
+        if isinstance(outcome, ClientError):
+            await call.send("error", **outcome.as_dict())
+        else:
+            await call.send("done", **outcome)
     finally:
         host.exchange.forget(call)
 
 
+async def _find_outcome(host: Host, call: Call, request: dict[str, Any]) -> Answer | ClientError:
+    """Run an operation, and return its result, or the error to send to the caller."""
+    try:
+        return await _run(host, call, request)
+    except ClientError as error:
+        return await _blame_planned_work(host, error)
+    except OSError as error:  # "No space left on device" does not say where
+        text = as_client_error(error).message
+        with suppress(ClientError):
+            node_name = (await require_node(host.cluster))["name"]
+            text = f"{node_name}: {text}"
+        return Failed(text)
+    except Exception:
+        host.log.exception("internal error")
+        return OutcomeUnknown("internal error in clusterd-guests", _CHECK)
+
+
 async def _blame_planned_work(host: Host, error: ClientError) -> ClientError:
     """Return the error of an operation, with the real cause if this service or its host is stopping."""
-    if isinstance(error, Failed) and (host.is_stopping or await planned_work.is_host_shutting_down(host)):
+    if not isinstance(error, Failed):
+        return error
+
+    if host.is_stopping or await planned_work.is_host_shutting_down(host):
         with suppress(ClientError):
-            name = (await require_node(host.cluster))["name"]
-            text = f"{name}{'' if host.is_stopping else ' is shutting down'}: {error.message}"
-            return Failed(text, f"run the command again when {name} is back", **error.details)
+            node_name = (await require_node(host.cluster))["name"]
+            prefix = node_name if host.is_stopping else f"{node_name} is shutting down"
+            hint = f"run the command again when {node_name} is back"
+            return Failed(f"{prefix}: {error.message}", hint, **error.details)
     return error
 
 
 async def _run(host: Host, call: Call, request: dict[str, Any]) -> Answer:
-    name, arguments = str(request.get("operation"))[:40], request.get("arguments")
+    name = str(request.get("operation"))[:40]
+    arguments = request.get("arguments")
     if name not in OPERATIONS or not isinstance(arguments, dict):
         raise UsageError(f"this version of clusterd-guests does not know the operation {name}", "update all nodes")
+
     await require_own_management(host.cluster)
-    if name in _CHANGE_OWNERS and (status := await host.cluster.status())["cluster"]["joining"]:
-        raise Conflict(f"{status['node']['name']} is still joining the cluster", "run the command again afterwards")
+    if name in _CHANGE_OWNERS:
+        status = await host.cluster.status()
+        if status["cluster"]["joining"]:
+            text = f"{status['node']['name']} is still joining the cluster"
+            raise Conflict(text, "run the command again afterwards")
     if call.lost or call.cancelled:
         raise Failed("aborted on request")
+
+    caller = Caller(call, user=str(request.get("user", ""))[:200])
     try:
-        return await _checked(name)(host, Caller(call, str(request.get("user", ""))[:200]), **arguments)
+        return await _checked(name)(host, caller, **arguments)
     except ValidationError as error:  # its text could contain a key
-        argument = ".".join(map(str, error.errors()[0]["loc"]))[:80]
+        location = error.errors()[0]["loc"]
+        argument = ".".join(map(str, location))[:80]
         raise UsageError(f"invalid argument {argument} for {name}", "update all nodes") from None
 
 
 @cache
 def _checked(name: str) -> Operation:
-    return validate_call(OPERATIONS[name], config=ConfigDict(arbitrary_types_allowed=True))  # type: ignore[call-overload,no-any-return]
+    """Return an operation's function, wrapped so that it validates its arguments."""
+    config = ConfigDict(arbitrary_types_allowed=True)
+    return validate_call(OPERATIONS[name], config=config)  # type: ignore[call-overload,no-any-return]

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 from clusterd.host.process_stat import read_stat
 from guests.cluster import reports, tree
+from guests.cluster.tree import Guest
 from guests.config.guest_file import is_set, memory_of
 from guests.config.syntax import parse_number
 from guests.qemu.paths import Process
@@ -24,32 +25,54 @@ class Usage:
 
     def __init__(self, host: Host) -> None:
         self._host = host
-        self._last = -reports.INTERVAL
-        self._ticks: dict[Process, int] = {}
+        self._published_at = -reports.INTERVAL
+        self._ticks: dict[Process, int] = {}  # the CPU time of each QEMU process at that time, in clock ticks
 
     async def publish(self, owners: dict[int, str]) -> None:
         """Publish the guests' metrics if the report interval has passed.
 
-        owners: guest number -> node name, for this node's guests only.
+        owners: guest ID -> node name, for this node's guests only.
         """
-        seconds = time.monotonic() - self._last
+        seconds = time.monotonic() - self._published_at
         if seconds < 0.9 * reports.INTERVAL or not owners:
             return
-        self._last, earlier, self._ticks = time.monotonic(), self._ticks, {}
+        self._published_at = time.monotonic()
+        earlier_ticks = self._ticks
+        self._ticks = {}
+
         for guest in await tree.read_guests(self._host.cluster, owners):
-            keys, instance, now = guest.keys, self._host.running(guest.vmid), int(time.time())
-            cores = 1
-            with suppress(ValueError):
-                cores = math.prod(parse_number(keys.get(key, "1"), 1, 1024) for key in ("cores", "sockets"))
-            cpu = memory = _UNKNOWN
-            if instance is not None:
-                with suppress(OSError):
-                    process = instance.process
-                    ticks = self._ticks[process] = read_stat(process.pid).cpu
-                    used = (ticks - earlier.get(process, ticks)) / os.sysconf("SC_CLK_TCK")
-                    cpu, memory = f"{used / seconds / cores:.4f}", str(process.resident())
-            name = re.sub(r"[^\w.-]", "", keys.get("name", ""))[:128] or f"vm{guest.vmid}"
-            state = (now - instance.since, name, "running") if instance else (0, name, "stopped")
-            columns = (*state, int(is_set(keys, "template")), now, cores, cpu, (memory_of(keys) or 0) << 20, memory)
-            line = ":".join(map(str, (*columns, *[_UNKNOWN] * 6)))
+            line = self._measure(guest, earlier_ticks, seconds)
             await self._host.cluster.set_value(f"{_KEY}{guest.vmid}", line.encode())
+
+    def _measure(self, guest: Guest, earlier_ticks: dict[Process, int], seconds: float) -> str:
+        """Return a guest's line of metrics, and remember its CPU time.
+
+        earlier_ticks: the CPU times that were measured `seconds` ago.
+        """
+        keys = guest.keys
+        instance = self._host.running(guest.vmid)
+        now = int(time.time())
+        vcpus = 1
+        with suppress(ValueError):
+            vcpus = math.prod(parse_number(keys.get(key, "1"), 1, 1024) for key in ("cores", "sockets"))
+
+        cpu_load = _UNKNOWN
+        used_memory = _UNKNOWN
+        if instance is not None:
+            with suppress(OSError):
+                process = instance.process
+                ticks = read_stat(process.pid).cpu
+                self._ticks[process] = ticks
+                cpu_seconds = (ticks - earlier_ticks.get(process, ticks)) / os.sysconf("SC_CLK_TCK")
+                used_memory = str(process.resident())
+                cpu_load = f"{cpu_seconds / seconds / vcpus:.4f}"
+
+        uptime = now - instance.since if instance else 0
+        name = re.sub(r"[^\w.-]", "", keys.get("name", ""))[:128] or f"vm{guest.vmid}"
+        state = "running" if instance else "stopped"
+        template = int(is_set(keys, "template"))
+        max_memory = (memory_of(keys) or 0) << 20
+
+        columns = [uptime, name, state, template, now, vcpus, cpu_load, max_memory, used_memory]
+        columns += [_UNKNOWN] * 6  # disks and network
+        return ":".join(map(str, columns))

@@ -214,8 +214,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "mark-read-from-an-old-tree",
         "guests/service/ha/failover.py",
-        "await tree.require_guest(cluster, vmid), await",
-        "await tree.require_guest(cluster, vmid, linearizable=False), await",
+        "await tree.require_guest(cluster, vmid)\n",
+        "await tree.require_guest(cluster, vmid, linearizable=False)\n",
         "V1",
         "A node that lags behind misses a committed mark.",
         harness=f"{SERVICES}::test_a_takeover_sees_a_mark_that_its_node_has_not_received_yet",

@@ -23,7 +23,7 @@ from tests.guests.service.test_node_maintenance import STUCK, begin
 def problems(rack: Rack, seconds: float = 3 * inspection.INTERVAL) -> dict[str, str]:
     """Let time pass, and return the texts of n1's problems by their codes."""
     rack.wait(seconds)
-    return {one.code: one.text for one in rack.n1.host._published[0].troubles}
+    return {one.code: one.text for one in rack.n1.host._published.troubles}
 
 
 def supervise(rack: Rack) -> None:

@@ -173,7 +173,7 @@ def test_a_node_reports_the_storage_that_a_protected_guest_needs(rack: Rack) -> 
 
     def reported() -> list[tuple[str, str]]:
         rack.wait(allow_list_check.INTERVAL + 1)
-        return [(one.code, one.text.partition(":")[0]) for one in rack.n2.host._published[0].troubles]
+        return [(one.code, one.text.partition(":")[0]) for one in rack.n2.host._published.troubles]
 
     assert reported() == []
     rack.set_mark(10, node=0)
