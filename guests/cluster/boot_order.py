@@ -15,19 +15,19 @@ from guests.config.machine import Startup, parse_startup
 def choose_guests(guests: Iterable[Guest], ha_guests: Mapping[int, HaSettings]) -> list[Guest]:
     """Return the guests to start at boot, in start-up order.
 
-    A protected guest is included if it was running before. Any other guest is included if `onboot` is set.
+    An HA guest is included if it was running before. Any other guest is included if `onboot` is set.
     """
-    wanted = [
-        guest
-        for guest in guests
-        if (ha_guests[guest.vmid].node if guest.vmid in ha_guests else is_set(guest.keys, "onboot"))
-        and not is_set(guest.keys, "template")
-    ]
-    return sorted(wanted, key=lambda guest: rank_of(guest.text))
+    chosen = []
+    for guest in guests:
+        ha_settings = ha_guests.get(guest.vmid)
+        should_run = bool(ha_settings.node) if ha_settings else is_set(guest.keys, "onboot")
+        if should_run and not is_set(guest.keys, "template"):
+            chosen.append(guest)
+    return sorted(chosen, key=lambda guest: rank_of(guest.text))
 
 
 def rank_of(text: str) -> int:
-    """Return the place in the start-up order that a guest's file sets, at least 1. Guests stop in the reverse order."""
+    """Return the rank in the start-up order that a guest's file sets, at least 1. Guests stop in the reverse order."""
     order = startup_of(text).order
     return MAX_STOP_RANK if order is None else order + 1
 

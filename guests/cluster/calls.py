@@ -3,7 +3,7 @@
 The daemon admits only users who may change the cluster, and encrypts the messages. It also reports when a process or
 its node is gone. A hung process is detected with the operation `ping`, which every version accepts.
 
-Each message is a msgpack array: [VERSION, call id, id of the called node, True if sent by the caller, kind, fields].
+Each message is a msgpack array: [VERSION, call ID, ID of the called node, True if sent by the caller, kind, fields].
 A call starts with `request` from the caller and `accepted` from the service. Both sides may then send other kinds of
 messages. The call ends when the service sends `done` or `error`, or when the caller sends `cancel`.
 """
@@ -29,12 +29,13 @@ if TYPE_CHECKING:
 GROUP = "clusterd-guests"
 VERSION = 1
 ACCEPT_TIMEOUT = 10.0
+"""Seconds within which a service must accept a call. An idle call is pinged at this interval."""
 _START_TIMEOUT = 3.0  # seconds to wait for a service that may be starting or restarting
 _MAX_WAITING = 1000  # unread messages of one call
-_MAX_CALLS = 1000
+_MAX_CALLS = 1000  # open calls of one service
 
 Member = tuple[int, int]
-"""A node's id and a process id."""
+"""A node's ID and a process ID."""
 
 
 class ContactLost(OutcomeUnknown):
@@ -46,30 +47,41 @@ class Message(NamedTuple):
     fields: dict[str, Any]
 
 
+class _CallKey(NamedTuple):
+    """Identifies one side of a call. A service that calls itself has both sides."""
+
+    call_id: bytes
+    is_caller: bool
+
+
 class Call:
     """One side of a remote call to clusterd-guests.
 
-    node:      the id of the called node.
+    node:      the ID of the called node.
     name:      how error messages refer to the other side.
     peer:      the process on the other side; None until the service has accepted the call.
     lost:      True if the other side has disconnected. Its earlier messages can still be read.
     cancelled: True if the caller has asked to abort the operation.
+    finished:  True if the other side has sent `done` or `error`.
     received:  the number of messages received from the other side.
     """
 
-    def __init__(self, exchange: Exchange, ident: bytes, node: int, name: str, peer: Member | None) -> None:
+    def __init__(self, exchange: Exchange, call_id: bytes, node: int, name: str, peer: Member | None) -> None:
         self._exchange = exchange
-        self.key = ident, peer is None
-        self.node, self.name, self.peer = node, name, peer
-        self.lost = self.cancelled = self.finished = False
+        self.key = _CallKey(call_id, is_caller=peer is None)
+        self.node = node
+        self.name = name
+        self.peer = peer
+        self.lost = False
+        self.cancelled = False
+        self.finished = False
         self.received = 0
         self._inbox: deque[Message] = deque()
         self._changed = asyncio.Event()
 
     async def send(self, kind: str, **fields: Any) -> None:
         """Send a message. If that fails, mark the call as lost."""
-        ident, is_caller = self.key
-        data = msgpack.packb([VERSION, ident, self.node, is_caller, kind, fields])
+        data = msgpack.packb([VERSION, self.key.call_id, self.node, self.key.is_caller, kind, fields])
         while True:
             try:
                 await self._exchange.cluster.send_group(GROUP, [data])
@@ -109,15 +121,20 @@ class Call:
 
         Other kinds of messages are skipped, because a newer version may send additional ones.
         """
-        while (message := await self.receive()).kind != kind:
+        while True:
+            message = await self.receive()
+            if message.kind == kind:
+                return message.fields
             if message.kind in ("done", "cancel"):
                 raise Failed(f"{self.name} has cancelled the operation")
-        return message.fields
 
     def on_message(self, message: Message) -> None:
         self.received += 1
-        self.cancelled |= message.kind == "cancel"
-        self.finished |= message.kind in ("done", "error")
+        if message.kind == "cancel":
+            self.cancelled = True
+        if message.kind in ("done", "error"):
+            self.finished = True
+
         if len(self._inbox) < _MAX_WAITING or self.finished:
             self._inbox.append(message)
         self._changed.set()
@@ -138,10 +155,10 @@ class Exchange:
         self.cluster = cluster
         self.joined = asyncio.Event()
         self._on_request = on_request
-        self._calls: dict[tuple[bytes, bool], Call] = {}
+        self._calls: dict[_CallKey, Call] = {}
         self._members: set[Member] = set()
         self._members_changed = asyncio.Event()
-        self._me: Member = (0, 0)
+        self._this_process: Member = (0, 0)
 
     async def follow(self) -> None:
         """Join the process group, and pass each incoming message to its call.
@@ -149,11 +166,12 @@ class Exchange:
         This runs until a ClientError is raised. All open calls are then marked as lost.
         """
         try:
-            node = (await self.cluster.connect()).node_id
+            own_node = (await self.cluster.connect()).node_id
             async with aclosing(self.cluster.join_group(GROUP)) as events:
                 async for event in events:
                     if not self.joined.is_set() and event["change"]:
-                        self._me = node, next(pid for at, pid, _ in event["change"]["joined"] if at == node)
+                        own_pid = next(pid for node, pid, _ in event["change"]["joined"] if node == own_node)
+                        self._this_process = (own_node, own_pid)
                         self.joined.set()
                     self._on_event(event)
         finally:
@@ -174,13 +192,12 @@ class Exchange:
             raise Failed(f"{name} is offline")
         try:
             async with asyncio.timeout(_START_TIMEOUT):
-                while not any(
-                    at == node["id"] for at, _ in self._members - (set() if self._on_request else {self._me})
-                ):
+                while not self._has_member_on(node["id"]):
                     self._members_changed.clear()
                     await self._members_changed.wait()
         except TimeoutError:
             raise Failed(f"clusterd-guests is not running on {name}", f"on {name}, run `{START_HINT}`") from None
+
         call = Call(self, os.urandom(16), node["id"], f"clusterd-guests on {name}", None)
         self._calls[call.key] = call
         watching = asyncio.create_task(self._watch(call))
@@ -196,13 +213,19 @@ class Exchange:
                     async with asyncio.timeout(ACCEPT_TIMEOUT):
                         await call.send("cancel")
 
+    def _has_member_on(self, node_id: int) -> bool:
+        """Return True if a node has a process in the group. This process counts only if it accepts calls."""
+        members = self._members if self._on_request else self._members - {self._this_process}
+        return any(node == node_id for node, _ in members)
+
     async def _watch(self, call: Call) -> None:
         """Ping the called service whenever the call is idle, and mark the call as lost if there is no reply."""
         while not call.lost:
-            received = call.received
+            received_before = call.received
             await asyncio.sleep(ACCEPT_TIMEOUT)
-            if call.received != received:
+            if call.received != received_before:
                 continue
+
             ping = Call(self, os.urandom(16), call.node, call.name, None)
             self._calls[ping.key] = ping
             try:
@@ -210,7 +233,8 @@ class Exchange:
                     await _request(ping, operation="ping", arguments={})
             finally:
                 del self._calls[ping.key]
-            if not ping.received and call.received == received:
+
+            if not ping.received and call.received == received_before:
                 call.on_lost()
 
     async def ask(self, node: Node, operation: str, /, **arguments: Any) -> dict[str, Any]:
@@ -228,29 +252,45 @@ class Exchange:
     def _on_event(self, event: GroupEvent) -> None:
         for node, pid, data in event["messages"]:
             with suppress(ValueError, TypeError):  # not a message of this version
-                version, ident, called, by_caller, kind, fields = msgpack.unpackb(data)
-                if version == VERSION and isinstance(ident, bytes) and isinstance(fields, dict):
-                    self._on_message((node, pid), (ident, not by_caller), called, Message(str(kind), fields))
-        if event["change"]:
-            self._members = {(node, pid) for node, pid in event["change"]["members"]}
-            self._members_changed.set()
-            nodes = {node for node, _ in self._members}
-            for call in self._calls.values():
-                if call.peer not in self._members if call.peer else call.node not in nodes:
-                    call.on_lost()
+                version, call_id, called_node, sent_by_caller, kind, fields = msgpack.unpackb(data)
+                if version == VERSION and isinstance(call_id, bytes) and isinstance(fields, dict):
+                    key = _CallKey(call_id, is_caller=not sent_by_caller)
+                    self._on_message((node, pid), key, called_node, Message(str(kind), fields))
 
-    def _on_message(self, sender: Member, key: tuple[bytes, bool], called: int, message: Message) -> None:
+        if event["change"]:
+            self._on_members({(node, pid) for node, pid in event["change"]["members"]})
+
+    def _on_members(self, members: set[Member]) -> None:
+        """Record the new members of the group, and mark each call whose other side has left as lost."""
+        self._members = members
+        self._members_changed.set()
+
+        nodes = {node for node, _ in members}
+        for call in self._calls.values():
+            # Until a call is accepted, only the node of its other side is known.
+            is_present = call.peer in members if call.peer else call.node in nodes
+            if not is_present:
+                call.on_lost()
+
+    def _on_message(self, sender: Member, key: _CallKey, called_node: int, message: Message) -> None:
         call = self._calls.get(key)
         if call is not None:
-            if call.peer is None and sender[0] == call.node:
+            # The first process on the called node that answers is the other side from then on.
+            sender_node, _ = sender
+            if call.peer is None and sender_node == call.node:
                 call.peer = sender
             if sender == call.peer and not call.lost and not call.finished:
                 call.on_message(message)
-        elif message.kind == "request" and called == self._me[0] and not key[1]:
-            if self._on_request is None or len(self._calls) >= _MAX_CALLS:
-                return
-            call = self._calls[key] = Call(self, key[0], called, "the other node", sender)
-            self._on_request(call, message.fields)
+            return
+
+        own_node, _ = self._this_process
+        if message.kind != "request" or called_node != own_node or key.is_caller:
+            return
+        if self._on_request is None or len(self._calls) >= _MAX_CALLS:
+            return
+        call = Call(self, key.call_id, called_node, "the other node", sender)
+        self._calls[key] = call
+        self._on_request(call, message.fields)
 
 
 async def _request(call: Call, **fields: Any) -> bool:
@@ -271,11 +311,12 @@ async def _request(call: Call, **fields: Any) -> bool:
 async def open_exchange(cluster: AsyncClient) -> AsyncIterator[Exchange]:
     """Join the clusterd-guests process group for the duration of a command. May raise Denied, NoDaemon or Timeout."""
     exchange = Exchange(cluster)
-    following, joining = asyncio.create_task(exchange.follow()), asyncio.create_task(exchange.joined.wait())
+    following = asyncio.create_task(exchange.follow())
+    joining = asyncio.create_task(exchange.joined.wait())
     try:
         await asyncio.wait((following, joining), timeout=ACCEPT_TIMEOUT, return_when=asyncio.FIRST_COMPLETED)
         if following.done():
-            following.result()
+            following.result()  # raises its error
         if not joining.done():
             text = f"the daemon did not connect this command to clusterd-guests within {ACCEPT_TIMEOUT:g} s"
             raise Timeout(text, "nothing was changed; run `clusterctl status`")

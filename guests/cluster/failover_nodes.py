@@ -24,7 +24,7 @@ class Candidates(NamedTuple):
     reports:       node name -> report, for each node on which clusterd-guests is running.
     unavailable:   the nodes that are offline, in maintenance or asleep.
     silent:        the nodes that are online, but publish no report.
-    replica_nodes: guest ID -> the nodes to which its local disks are replicated.
+    replica_nodes: VMID -> the nodes to which its local disks are replicated.
     """
 
     reports: dict[str, Report]
@@ -61,10 +61,12 @@ async def read_candidates(cluster: AsyncClient) -> Candidates:
     silent = {node["name"] for node in nodes if node["online"] and node["name"] not in reports}
 
     replica_nodes: dict[int, set[str]] = {}
-    for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text):
+    jobs_file = await tree.read_file(cluster, REPLICATION_JOBS)
+    for job in jobs.read_jobs(jobs_file.text):
         replica_nodes.setdefault(job.vmid, set()).add(job.target)
 
-    return Candidates(reports, offline | await tree.read_closed(cluster), silent, replica_nodes)
+    closed = await tree.read_closed(cluster)
+    return Candidates(reports, offline | closed, silent, replica_nodes)
 
 
 def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:
@@ -72,5 +74,10 @@ def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[s
 
     Such a disk is unsafe, because cached writes could still reach it after the guest has been killed.
     """
-    writable = (disk for disk in machine.disks if disk.volume and not disk.read_only)
-    return [f"{disk.key} needs cache=none" for disk in writable if volumes[disk.key].storage.shared and not disk.direct]
+    messages = []
+    for disk in machine.disks:
+        if not disk.volume or disk.read_only:
+            continue
+        if volumes[disk.key].storage.shared and not disk.direct:
+            messages.append(f"{disk.key} needs cache=none")
+    return messages

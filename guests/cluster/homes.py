@@ -1,6 +1,6 @@
 """Reads and writes `ha/away/VMID`, which records where a guest belongs while its node is in maintenance or asleep.
 
-The file is written before the guest moves or stops, and removed after it is back. So either step can be repeated.
+The file is written before the guest migrates or stops, and removed after it is back. So either step can be repeated.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from guests.config.syntax import parse_number
 class Away(NamedTuple):
     """The record of one guest.
 
-    home:    the id of the node to which the guest returns.
-    stopped: the id of the node on which it was shut down because it could not move, or 0.
+    home:    the ID of the node to which the guest returns.
+    stopped: the ID of the node on which it was shut down because it could not migrate, or 0.
     """
 
     home: int
@@ -27,13 +27,16 @@ class Away(NamedTuple):
 
 
 async def read_all(cluster: AsyncClient) -> dict[int, Away]:
-    """Return guest number -> record. Invalid files are skipped."""
-    found = {}
-    for vmid, file in (await tree.read_by_vmid(cluster, AWAY_GUESTS)).items():
+    """Return VMID -> record. Invalid files are skipped."""
+    files = await tree.read_by_vmid(cluster, AWAY_GUESTS)
+    records = {}
+    for vmid, file in files.items():
         keys = {"home": "", "stopped": "0", **read_keys(file.text)}
         with suppress(ValueError):
-            found[vmid] = Away(*(parse_number(keys[key], 0, 1 << 32) for key in Away._fields))
-    return found
+            home = parse_number(keys["home"], 0, 1 << 32)
+            stopped = parse_number(keys["stopped"], 0, 1 << 32)
+            records[vmid] = Away(home, stopped)
+    return records
 
 
 async def write(cluster: AsyncClient, vmid: int, record: Away | None) -> None:

@@ -14,6 +14,7 @@ from guests.config import jobs
 from guests.config.devices import NIC_KEY, VOLUME_KEY
 from guests.config.editing import UNUSED_KEY
 from guests.config.guest_file import is_set, memory_of
+from guests.config.ha_settings import HaSettings
 from guests.config.machine import parse_machine
 
 if TYPE_CHECKING:
@@ -26,7 +27,7 @@ class ReplicaRow(TypedDict):
     """A replication job, which copies a guest's local disks to another node.
 
     every_s: seconds between two runs; None if the job's schedule is not supported.
-    time:    Unix time of the copied snapshot; None if there is no copy, or if the target node has no current report.
+    time:    Unix time of the replica's data; None if there is no replica, or if the target node has no current report.
     """
 
     job: str
@@ -69,7 +70,7 @@ class GuestRow(TypedDict):
 class Overview(NamedTuple):
     """An overview of the cluster's guests.
 
-    guests:  all guests, sorted by number.
+    guests:  all guests, sorted by ID.
     nodes:   all nodes.
     reports: node name -> report, for each node on which clusterd-guests is running.
     """
@@ -80,45 +81,65 @@ class Overview(NamedTuple):
 
 
 async def read_reports(cluster: AsyncClient) -> dict[str, Report]:
+    """Return node name -> report, for each online node on which clusterd-guests is running."""
     nodes = (await cluster.nodes())["nodes"]
-    return reports.current_reports((await cluster.values(reports.KEY))["values"], nodes, time.time())
+    values = (await cluster.values(reports.KEY))["values"]
+    return reports.current_reports(values, nodes, time.time())
 
 
 async def read_overview(cluster: AsyncClient) -> Overview:
-    nodes, reported = (await cluster.nodes())["nodes"], await read_reports(cluster)
+    """Return all guests and nodes, as this node knows them."""
+    nodes = (await cluster.nodes())["nodes"]
     online = {node["name"] for node in nodes if node["online"]}
+    reported = await read_reports(cluster)
     ha_guests = await tree.read_ha_guests(cluster)
-    replicas: dict[int, list[ReplicaRow]] = {}
-    for job in jobs.read_jobs((await tree.read_file(cluster, REPLICATION_JOBS)).text):
-        made = reported[job.target].replicas.get(job.vmid) if job.target in reported else None
-        replicas.setdefault(job.vmid, []).append(
-            {"job": job.name, "node": job.target, "every_s": job.every, "time": made}
-        )
-    rows: list[GuestRow] = []
-    for guest in await tree.read_guests(cluster, await tree.read_owners(cluster)):
-        keys, state = guest.keys, _state_of(guest, reported, online)
-        rows.append(
-            {
-                "id": guest.vmid,
-                "name": keys.get("name", f"vm{guest.vmid}")[:128],
-                "node": guest.node,
-                "state": state.state or None,
-                "peer": state.peer or None,
-                "detail": state.detail or None,
-                "since": state.since or None,
-                "memory_mib": memory_of(keys),
-                "onboot": is_set(keys, "onboot"),
-                "grace_period_s": ha_guests[guest.vmid].grace_period if guest.vmid in ha_guests else None,
-                "replicas": replicas.get(guest.vmid, []),
-                "template": is_set(keys, "template"),
-                "pending": state.pending.split(),
-                "addresses": state.addresses.split(),
-                "cannot_run_on": {
-                    name: one.unable[guest.vmid] for name, one in reported.items() if guest.vmid in one.unable
-                },
-            }
-        )
+    replicas = await _read_replicas(cluster, reported)
+    owners = await tree.read_owners(cluster)
+
+    rows = []
+    for guest in await tree.read_guests(cluster, owners):
+        state = _state_of(guest, reported, online)
+        rows.append(_to_row(guest, state, ha_guests.get(guest.vmid), replicas.get(guest.vmid, []), reported))
     return Overview(rows, nodes, reported)
+
+
+async def _read_replicas(cluster: AsyncClient, reported: dict[str, Report]) -> dict[int, list[ReplicaRow]]:
+    """Return VMID -> one row for each of the guest's replication jobs."""
+    jobs_file = await tree.read_file(cluster, REPLICATION_JOBS)
+    replicas: dict[int, list[ReplicaRow]] = {}
+    for job in jobs.read_jobs(jobs_file.text):
+        replica_time = reported[job.target].replicas.get(job.vmid) if job.target in reported else None
+        row: ReplicaRow = {"job": job.name, "node": job.target, "every_s": job.every, "time": replica_time}
+        replicas.setdefault(job.vmid, []).append(row)
+    return replicas
+
+
+def _to_row(
+    guest: tree.Guest,
+    state: GuestState,
+    ha_settings: HaSettings | None,
+    replicas: list[ReplicaRow],
+    reported: dict[str, Report],
+) -> GuestRow:
+    keys = guest.keys
+    obstacles = {node: report.unable[guest.vmid] for node, report in reported.items() if guest.vmid in report.unable}
+    return {
+        "id": guest.vmid,
+        "name": keys.get("name", f"vm{guest.vmid}")[:128],
+        "node": guest.node,
+        "state": state.state or None,
+        "peer": state.peer or None,
+        "detail": state.detail or None,
+        "since": state.since or None,
+        "memory_mib": memory_of(keys),
+        "onboot": is_set(keys, "onboot"),
+        "grace_period_s": ha_settings.grace_period if ha_settings else None,
+        "replicas": replicas,
+        "template": is_set(keys, "template"),
+        "pending": state.pending.split(),
+        "addresses": state.addresses.split(),
+        "cannot_run_on": obstacles,
+    }
 
 
 def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) -> GuestState:
@@ -128,19 +149,24 @@ def _state_of(guest: tree.Guest, reported: dict[str, Report], online: set[str]) 
     """
     if guest.node in reported:
         return reported[guest.node].guests.get(guest.vmid, GuestState())
+
     for report in reported.values():
-        if (state := report.guests.get(guest.vmid)) and state.peer == guest.node:
+        state = report.guests.get(guest.vmid)
+        if state and state.peer == guest.node:
             return state
-    why = f"clusterd-guests is not running on {guest.node}" if guest.node in online else f"{guest.node} is offline"
-    return GuestState("", detail=why)
+
+    if guest.node in online:
+        return GuestState("", detail=f"clusterd-guests is not running on {guest.node}")
+    return GuestState("", detail=f"{guest.node} is offline")
 
 
 def describe_state(row: GuestRow) -> str:
     """Return a guest's state in words, such as `migrating to hp2`."""
     if row["template"] and row["state"] == "stopped":
         return "template"
-    word = {"moving": "to", "arriving": "from"}.get(row["state"] or "")
-    return f"migrating {word} {row['peer']}" if word else row["state"] or "unknown"
+    if direction := {"moving": "to", "arriving": "from"}.get(row["state"] or ""):
+        return f"migrating {direction} {row['peer']}"
+    return row["state"] or "unknown"
 
 
 async def require_own_management(cluster: AsyncClient) -> None:
@@ -151,20 +177,28 @@ async def require_own_management(cluster: AsyncClient) -> None:
 
 async def find_other_manager(cluster: AsyncClient) -> str:
     """Return a message if Proxmox VE runs on any node and therefore manages the guests, otherwise ""."""
-    names = {node["name"] for node in (await cluster.nodes())["nodes"]}
-    managed = [value["node"] for value in (await cluster.values(_PROXMOX_VALUE))["values"] if value["node"] in names]
-    if managed or proxmox.is_installed():
-        return f"Proxmox VE runs on {', '.join(managed) or 'this node'} and manages the guests"
+    nodes = (await cluster.nodes())["nodes"]
+    names = {node["name"] for node in nodes}
+    values = (await cluster.values(_PROXMOX_VALUE))["values"]
+    proxmox_nodes = [value["node"] for value in values if value["node"] in names]
+    if proxmox_nodes or proxmox.is_installed():
+        return f"Proxmox VE runs on {', '.join(proxmox_nodes) or 'this node'} and manages the guests"
     return ""
 
 
 def consoles_of(guest: tree.Guest) -> list[str]:
-    """Return `screen` if a guest's file gives it one, and `console` if it has a serial port."""
+    """Return the kinds of a VM's consoles: `screen` if it has a display, and `console` if it has a serial port."""
     try:
         machine = parse_machine(guest.vmid, guest.text)
     except ConfigRefused:  # the guest may still run with an earlier file
         return ["screen", "console"]
-    return [kind for kind, has in (("screen", machine.display), ("console", machine.serials)) if has]
+
+    kinds = []
+    if machine.display:
+        kinds.append("screen")
+    if machine.serials:
+        kinds.append("console")
+    return kinds
 
 
 def find_ignored(guest: tree.Guest) -> tuple[list[str], str]:
@@ -177,24 +211,30 @@ def find_ignored(guest: tree.Guest) -> tuple[list[str], str]:
 
 def describe_hardware(guest: tree.Guest, row: GuestRow) -> list[tuple[str, str]]:
     """Return labels and values for a guest's hardware, and for whatever is not as its file says."""
-    keys, (ignored, error) = guest.keys, find_ignored(guest)
+    keys = guest.keys
+    ignored, error = find_ignored(guest)
+
+    memory = memory_of(keys)
+    vcpus = keys.get("cores", "1")
+    if keys.get("sockets", "1") != "1":
+        vcpus += f" x {keys['sockets']}"
+    if not is_set({"kvm": "1", **keys}, "kvm"):
+        vcpus += ", emulated"
+    lines = [("Memory", f"{memory} MiB" if memory else "invalid"), ("vCPUs", vcpus)]
+
+    for key, value in keys.items():
+        if VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key):
+            kind = "CD/DVD" if "media=cdrom" in value else "Disk"
+            lines.append((f"{kind} {key}", value))
+    lines += [(f"Network {key}", value) for key, value in keys.items() if NIC_KEY.fullmatch(key)]
+
     notes = {
         "Addresses": ", ".join(row["addresses"]),
         "Pending changes": ", ".join(row["pending"]),
         "Not applied": ", ".join(ignored),
         "Cannot start": error,
-        **{f"Cannot run on {name}": reason for name, reason in row["cannot_run_on"].items()},
     }
-    memory = memory_of(keys)
-    processors = keys.get("cores", "1") + (f" x {keys['sockets']}" if keys.get("sockets", "1") != "1" else "")
-    return [
-        ("Memory", f"{memory} MiB" if memory else "invalid"),
-        ("vCPUs", processors + ("" if is_set({"kvm": "1", **keys}, "kvm") else ", emulated")),
-        *(
-            (f"{'CD/DVD' if 'media=cdrom' in value else 'Disk'} {key}", value)
-            for key, value in keys.items()
-            if VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
-        ),
-        *((f"Network {key}", value) for key, value in keys.items() if NIC_KEY.fullmatch(key)),
-        *((label, text) for label, text in notes.items() if text),
-    ]
+    for node, reason in row["cannot_run_on"].items():
+        notes[f"Cannot run on {node}"] = reason
+    lines += [(label, text) for label, text in notes.items() if text]
+    return lines

@@ -21,7 +21,13 @@ KEY = "clusterd-guests"
 INTERVAL = 10.0
 """Seconds after which an unchanged report is published again."""
 MAX_AGE = 3.5 * INTERVAL
-_MAX_TROUBLES, _MAX_TEXT, _MAX_REASONS, _MAX_BYTES = 12, 300, 10, 32 << 10  # a report must fit into one status value
+"""Seconds after which a report is outdated."""
+
+# A report must fit into one status value.
+_MAX_BYTES = 32 << 10
+_MAX_TROUBLES = 12
+_MAX_REASONS = 10
+_MAX_TEXT = 300  # characters
 
 State = Literal["running", "stopped", "paused", "starting", "moving", "arriving", "undecided"]
 
@@ -34,7 +40,7 @@ class GuestState(NamedTuple):
     detail: the progress of an operation, or the reason for a pause.
 
     pending:   the keys of its file that take effect at its next start, separated by spaces.
-    addresses: those that its agent reports, likewise.
+    addresses: the IP addresses that its agent reports, separated by spaces.
     """
 
     state: str = "stopped"
@@ -51,7 +57,7 @@ class Trouble(NamedTuple):
     severity: error or warning.
     code:     see docs/reference/problem-codes.md.
     since:    Unix time at which it began. `Host.set_trouble` fills it in.
-    guest:    the number of the affected guest. `Host.set_trouble` fills it in.
+    guest:    the ID of the affected guest. `Host.set_trouble` fills it in.
     """
 
     severity: str
@@ -65,13 +71,14 @@ class Trouble(NamedTuple):
 class Report(NamedTuple):
     """The guest report that one node publishes.
 
-    time:    Unix time at which the report was created.
-    memory:  the memory available for more guests, in MiB.
-    guests:  guest number -> state. Stopped guests are omitted unless an operation is running on them.
-    copies:  guest number -> Unix time of this node's copy of that guest's disks.
-    refused: the storages that root does not allow on this node.
-    unable:  guest number -> why this node could not run it. It checks the protected, replicated and restricted ones.
-    level:   the newest hardware that it can build (guests/config/machine.py).
+    time:     Unix time at which the report was created.
+    memory:   the memory available for more guests, in MiB.
+    guests:   VMID -> state. Stopped guests are omitted unless an operation is running on them.
+    replicas: VMID -> Unix time of this node's replica of that guest's disks.
+    refused:  the storages that root does not allow on this node.
+    unable:   VMID -> why this node could not run that guest. Only guests with HA, a replica or an affinity rule are
+              checked.
+    level:    the newest hardware level that this node can build (guests/config/machine.py).
     """
 
     time: int
@@ -86,7 +93,8 @@ class Report(NamedTuple):
     def encode(self) -> bytes:
         """Return the report as JSON that fits into one status value. The keys are a format that other nodes read."""
         troubles = [
-            one._replace(text=one.text[:_MAX_TEXT], fix=one.fix[:_MAX_TEXT]) for one in self.troubles[:_MAX_TROUBLES]
+            trouble._replace(text=trouble.text[:_MAX_TEXT], fix=trouble.fix[:_MAX_TEXT])
+            for trouble in self.troubles[:_MAX_TROUBLES]
         ]
 
         # Many guests share the same reason, so it is sent only once.
@@ -102,7 +110,7 @@ class Report(NamedTuple):
             fields = {
                 "time": self.time,
                 "memory": self.memory,
-                "guests": {vmid: one[: length if any(one[2:length]) else 2] for vmid, one in self.guests.items()},
+                "guests": {vmid: _encode_state(state, length) for vmid, state in self.guests.items()},
                 "copies": self.replicas,
                 "troubles": troubles,
                 "refused": self.refused,
@@ -115,28 +123,55 @@ class Report(NamedTuple):
         return data
 
 
+def _encode_state(state: GuestState, length: int) -> tuple[str | int, ...]:
+    """Return the first `length` fields of a state, or only `state` and `since` if the other fields are empty."""
+    has_details = any(state[2:length])
+    return state[:length] if has_details else state[:2]
+
+
 def decode_report(data: bytes) -> Report | None:
     """Return a report, or None if its format is unknown."""
     with suppress(ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError):
-        found = json.loads(data)
-        guests = {int(vmid): GuestState(*fields[:6]) for vmid, fields in found["guests"].items()}
+        fields = json.loads(data)
+
+        # A newer version may append fields to a state or a problem.
+        states = {int(vmid): GuestState(*values[:6]) for vmid, values in fields["guests"].items()}
+        troubles = [Trouble(*values[:6]) for values in fields["troubles"]]
+
         return Report(
-            int(found["time"]),
-            int(found["memory"]),
-            {vmid: GuestState(str(one.state), int(one.since), *map(str, one[2:])) for vmid, one in guests.items()},
-            {int(vmid): int(time) for vmid, time in found["copies"].items()},
-            [_decode_trouble(Trouble(*fields[:6])) for fields in found["troubles"]],
-            tuple(map(str, found["refused"])),
-            {int(vmid): str(reason) for reason, guests in found["unable"].items() for vmid in guests},
-            int(found["level"]),
+            time=int(fields["time"]),
+            memory=int(fields["memory"]),
+            guests={vmid: _decode_state(state) for vmid, state in states.items()},
+            replicas={int(vmid): int(time) for vmid, time in fields["copies"].items()},
+            troubles=[_decode_trouble(trouble) for trouble in troubles],
+            refused=tuple(map(str, fields["refused"])),
+            unable={int(vmid): str(reason) for reason, vmids in fields["unable"].items() for vmid in vmids},
+            level=int(fields["level"]),
         )
     return None
 
 
-def _decode_trouble(found: Trouble) -> Trouble:
+def _decode_state(received: GuestState) -> GuestState:
+    """Convert the fields of a received state to their declared types."""
+    return GuestState(
+        state=str(received.state),
+        since=int(received.since),
+        peer=str(received.peer),
+        detail=str(received.detail),
+        pending=str(received.pending),
+        addresses=str(received.addresses),
+    )
+
+
+def _decode_trouble(received: Trouble) -> Trouble:
     """Convert the fields of a received problem to their declared types."""
     return Trouble(
-        str(found.severity), str(found.text), str(found.fix), str(found.code), int(found.since), int(found.guest)
+        severity=str(received.severity),
+        text=str(received.text),
+        fix=str(received.fix),
+        code=str(received.code),
+        since=int(received.since),
+        guest=int(received.guest),
     )
 
 
@@ -146,5 +181,11 @@ def current_reports(values: Iterable[StatusValue], nodes: Iterable[Node], now: f
     now: the current Unix time, used to discard outdated reports.
     """
     online = {node["name"] for node in nodes if node["online"]}
-    fresh = (value for value in values if value["node"] in online and now - value["time"] < MAX_AGE)
-    return {value["node"]: report for value in fresh if (report := decode_report(value["data"]))}
+    reports = {}
+    for value in values:
+        is_current = value["node"] in online and now - value["time"] < MAX_AGE
+        if not is_current:
+            continue
+        if report := decode_report(value["data"]):
+            reports[value["node"]] = report
+    return reports

@@ -1,4 +1,4 @@
-"""Decides what a node must do with a guest: start it again, put it under its guard, stop it, or take it over."""
+"""Decides what a node must do with a guest: restart it, register it with the fencer, stop it, or recover it."""
 
 from __future__ import annotations
 
@@ -12,22 +12,25 @@ from guests.core.planned_work import PlannedWork
 MISSING_FILE_TIMEOUT = 30.0
 """Seconds for which a guest may run without a file. Some editors remove a file briefly while they save it."""
 TURN = 5.0
-"""Seconds that each node gets to restart a guest, before the next one tries too."""
-MAX_RESTARTS, RESTART_WINDOW = 3, 600.0
-"""The limit on automatic restarts of a protected guest: at most MAX_RESTARTS within RESTART_WINDOW seconds."""
+"""Seconds that each node gets for the failover of a guest, before the next node tries too."""
+MAX_RESTARTS = 3
+"""The limit on automatic restarts of an HA guest within RESTART_WINDOW."""
+RESTART_WINDOW = 600.0
+"""Seconds for which an automatic restart counts toward MAX_RESTARTS."""
 
 
 class Duty(Enum):
     NONE = "none"
     START = "start"
-    FENCE = "guard"  # give the guard the patience that the tree has
-    REFUSE = "refuse"  # the file was moved by hand, so the guest may still run on the node that its protection names
+    FENCE = "guard"  # give the fencer the grace period from the HA settings
+    REFUSE = "refuse"  # the file was moved by hand, so the guest may still run on the node that its HA settings name
 
 
 def find_duty(ha_settings: HaSettings, me: int, grace_period: int | None, planned: PlannedWork) -> Duty:
-    """Decide what the owner of a protected guest must do.
+    """Decide what the owner of an HA guest must do.
 
-    patience: the one that the guard has, 0 if it has none; None if the guest is not running.
+    me:           this node's ID.
+    grace_period: the seconds that the fencer has for the guest, or 0 if it has none; None if the guest is not running.
     """
     if not ha_settings.node:
         return Duty.NONE
@@ -39,14 +42,18 @@ def find_duty(ha_settings: HaSettings, me: int, grace_period: int | None, planne
 
 
 def may_restart(starts: Collection[float], now: float) -> bool:
-    """Return True if a guest may be restarted once more. starts: the times of its last automatic restarts."""
-    return sum(now - then < RESTART_WINDOW for then in starts) < MAX_RESTARTS
+    """Return True if a guest may be restarted once more.
+
+    starts: the times of its last automatic restarts.
+    """
+    recent = [start for start in starts if now - start < RESTART_WINDOW]
+    return len(recent) < MAX_RESTARTS
 
 
 def interim_grace_period(present: int, wanted: int) -> int:
-    """Return the guard's patience while a new one is being committed. It never exceeds the old or the new one.
+    """Return the fencer's grace period while a new one is being committed: the shorter of the old and the new one.
 
-    present: 0 if the guest is not protected yet.
+    present: 0 if the guest is not an HA guest yet.
     """
     return min(present or wanted, wanted)
 
@@ -64,29 +71,34 @@ def time_to_stop(owner: str | None, others: Collection[str], missing_since: floa
 
 
 def turn_delay(vmid: int, me: str, candidates: Collection[str]) -> float:
-    """Return the seconds for which this node leaves a takeover to other candidates. The order depends on the guest."""
+    """Return the seconds for which this node leaves a failover to other candidates. The order depends on the VMID."""
     names = sorted({*candidates, me})
-    return (names.index(me) - vmid) % len(names) * TURN
+    nodes_ahead = (names.index(me) - vmid) % len(names)
+    return nodes_ahead * TURN
 
 
 def find_crowded_out(needs: Mapping[int, tuple[int, Collection[str]]], free: Mapping[str, int]) -> list[int]:
     """Return the guests for which no memory might be left if all were restarted, in whichever order.
 
-    needs: guest number -> its MiB, and the nodes that could run it.
-    free:  node name -> MiB.
+    needs: VMID -> the guest's memory in MiB, and the nodes that could run it.
+    free:  node name -> its free memory in MiB.
     """
-    fitting = {
-        node: {one: size for one, (size, at) in needs.items() if node in at and size <= free[node]} for node in free
-    }
+    # For each node: the guests that it could run if they came alone, with their memory.
+    fitting: dict[str, dict[int, int]] = {}
+    for node, free_memory in free.items():
+        fitting[node] = {vmid: size for vmid, (size, nodes) in needs.items() if node in nodes and size <= free_memory}
 
-    def is_safe(vmid: int, size: int) -> bool:
-        rivals, to_fill = dict[int, int](), 0  # the MiB that others must take to leave no room on any node
-        for node in (node for node in free if vmid in fitting[node]):
-            others = {one: theirs for one, theirs in fitting[node].items() if one != vmid}
-            if size + sum(others.values()) <= free[node]:
+    def always_fits(vmid: int, size: int) -> bool:
+        rivals: dict[int, int] = {}
+        to_fill = 0  # the MiB that the rivals must take to leave too little on every node
+        for node, free_memory in free.items():
+            if vmid not in fitting[node]:
+                continue
+            others = {other: other_size for other, other_size in fitting[node].items() if other != vmid}
+            if size + sum(others.values()) <= free_memory:
                 return True
             rivals |= others
-            to_fill += max(free[node] - size + 1, min(others.values()))
+            to_fill += max(free_memory - size + 1, min(others.values()))
         return sum(rivals.values()) < to_fill
 
-    return [vmid for vmid, (size, _) in sorted(needs.items()) if not is_safe(vmid, size)]
+    return [vmid for vmid, (size, _) in sorted(needs.items()) if not always_fits(vmid, size)]

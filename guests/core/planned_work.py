@@ -1,10 +1,11 @@
-"""Decides for how long a guard lets guests run without a majority, during a planned restart or maintenance.
+"""Decides for how long the fencer lets guests run without a majority, during a planned restart or an HA pause.
 
-A relaxed guard promises less, so the guest's node first writes a mark into the guest's protection: the longest time
-for which the guard may stay relaxed. Other nodes count that time from their first sight of the mark, and then wait as
-usual (timing.py). Only the guest's node sets and removes the mark, always in the order of `Step`. This keeps true:
+For that time, the fencer is called relaxed. Other nodes must then wait longer before a failover, so the guest's node
+first writes a mark into the guest's HA settings: the longest time for which the fencer may stay relaxed. Other nodes
+count that time from when they first see the mark, and then wait as usual (timing.py). Only the guest's node sets and
+removes the mark, always in the order of `Step`. This keeps true:
 
-    the guard is relaxed until U  =>  the tree has a mark of R seconds, which was sent after U - R
+    the fencer is relaxed until U  =>  the tree has a mark of R seconds, which was sent after U - R
 
 Every write is a compare-and-set, so the next acknowledged one voids all whose outcome is unknown.
 """
@@ -18,19 +19,19 @@ from typing import NamedTuple
 from guests.config.ha_settings import HaSettings
 
 RESTART = 120
-"""Seconds for which a planned restart relaxes the guard at most."""
+"""Seconds for which a planned restart relaxes the fencer at most."""
 SETTLE = 5.0
-"""Seconds for which the guard stays relaxed after the restarted daemon has a majority. It is still catching up."""
+"""Seconds for which the fencer stays relaxed after the restarted daemon has a majority, while the daemon catches up."""
 DRIFT = 1.02
-"""The factor by which a mark is longer than the time that the guard counts, because clocks differ in speed."""
+"""The factor by which a mark is longer than the time that the fencer counts, because clocks differ in speed."""
 
 
 class Step(NamedTuple):
-    """A change of the time until which a guest's guard is relaxed.
+    """A change of the time until which the fencer is relaxed for one guest.
 
-    before:     the time to give to the guard first. It is never later than the present one.
-    protection: the protection to commit next, with a new revision even if it is unchanged; None if none is needed.
-    after:      the time to give to the guard once a majority has acknowledged that write.
+    before:      the time to give to the fencer first. It is never later than the time that the fencer has now.
+    ha_settings: the settings to commit next, with a new revision even if they are unchanged; None to commit nothing.
+    after:       the time to give to the fencer once a majority has acknowledged that write.
     """
 
     before: float
@@ -38,15 +39,22 @@ class Step(NamedTuple):
     after: float
 
 
+class _Work(NamedTuple):
+    """A planned restart or an HA pause: the time at which it ends, and its whole length in seconds."""
+
+    end: float
+    length: int
+
+
 class PlannedWork(NamedTuple):
     """The planned work that one node knows of. It is valid until the host reboots.
 
-    revision:    of the file that holds the cluster's maintenance window; 0 if there is none.
-    window:      the length of the last window, in seconds.
-    pause_end:  its end, counted from before this node first read it.
-    unconfirmed: the nodes that have been absent ever since that window was closed.
-    daemon:      the process id of the daemon that is to be restarted.
-    restart_end: the end of that restart.
+    revision:     the revision of the file that holds the cluster's HA pause; 0 if HA is not paused.
+    pause_length: the length of the last HA pause, in seconds.
+    pause_end:    the end of that pause, counted from before this node first read the file.
+    unconfirmed:  the nodes that have been absent ever since HA was resumed.
+    daemon:       the process ID of the daemon that is to be restarted.
+    restart_end:  the end of that restart.
     """
 
     revision: int = 0
@@ -57,13 +65,15 @@ class PlannedWork(NamedTuple):
     restart_end: float = 0.0
 
     def with_pause(self, revision: int, seconds: int, asked: float, absent: Collection[int]) -> PlannedWork:
-        """Apply the maintenance window that the tree shows.
+        """Apply the HA pause that the tree shows.
 
-        revision: 0 if there is no window.
+        revision: 0 if HA is not paused.
+        seconds:  the length of the pause.
         asked:    a time before the tree was read.
         absent:   the nodes that are not members now.
         """
         if not revision:
+            # An absent node may have missed the end of the pause, so its fencer may still be relaxed.
             unconfirmed = [node for node in absent if self.revision or node in self.unconfirmed]
             return self._replace(revision=0, unconfirmed=unconfirmed)
         if revision == self.revision:
@@ -71,15 +81,17 @@ class PlannedWork(NamedTuple):
         return self._replace(revision=revision, pause_length=seconds, pause_end=asked + seconds)
 
     def with_restart(self, daemon: int, now: float) -> PlannedWork:
-        """Plan the restart of the daemon with this process id."""
+        """Plan the restart of the daemon with this process ID."""
         return self._replace(daemon=daemon, restart_end=now + RESTART)
 
     def with_majority(self, daemon: int, now: float) -> PlannedWork:
-        """Apply that the daemon with this process id has a majority. If it is a new one, the restart ends soon."""
-        return self if daemon == self.daemon else self._replace(restart_end=min(self.restart_end, now + SETTLE))
+        """Record that the daemon with this process ID has a majority. If it is a new daemon, the restart ends soon."""
+        if daemon == self.daemon:
+            return self
+        return self._replace(restart_end=min(self.restart_end, now + SETTLE))
 
     def is_overdue(self, now: float) -> bool:
-        """Return True if this node must close the maintenance window for all, because its time is over."""
+        """Return True if this node must resume HA for the whole cluster, because the time of the pause is over."""
         return bool(self.revision) and now >= self.pause_end
 
     def suspended_until(self, node: int) -> float:
@@ -88,23 +100,31 @@ class PlannedWork(NamedTuple):
 
     def next_timeout(self, now: float) -> float:
         """Return the next time at which some work ends, or infinity."""
-        return min((end for end, _ in self._list_open(now)), default=math.inf)
+        return min((work.end for work in self._list_open(now)), default=math.inf)
 
     def next_step(self, ha_settings: HaSettings, relaxed_until: float | None, now: float) -> Step | None:
-        """Return what this node must change for one of its protected guests, or None.
+        """Return what this node must change for one of its HA guests, or None.
 
-        relaxed_until: the time that the guard has for this guest; None if the guest is not running.
+        relaxed_until: the time that the fencer has for this guest; None if the guest is not running.
         """
-        work = self._list_open(now) if relaxed_until is not None else []
-        wanted = max((end for end, _ in work), default=0.0)
-        mark = math.ceil(DRIFT * max((seconds for _, seconds in work), default=0))
+        open_work = self._list_open(now) if relaxed_until is not None else []
+        wanted = max((work.end for work in open_work), default=0.0)
+        longest = max((work.length for work in open_work), default=0)
+        mark = math.ceil(DRIFT * longest)
+
+        # The fencer's time may be shortened at once. It may be extended only after a new mark has been committed.
         present = relaxed_until or 0.0
-        before = min(present, max(wanted, now) if ha_settings.relaxed else now)
+        limit = max(wanted, now) if ha_settings.relaxed else now
+        before = min(present, limit)
+
         if ha_settings.relaxed != mark or before < wanted:
             return Step(before, ha_settings._replace(relaxed=mark), max(before, wanted))
-        return Step(before, None, before) if before < present else None
+        if before < present:
+            return Step(before, None, before)
+        return None
 
-    def _list_open(self, now: float) -> list[tuple[float, int]]:
-        """Return the end and the whole length of all work that has not ended."""
-        work = [(self.restart_end, RESTART), (self.pause_end if self.revision else 0.0, self.pause_length)]
-        return [(end, seconds) for end, seconds in work if now < end]
+    def _list_open(self, now: float) -> list[_Work]:
+        """Return all work that has not ended."""
+        restart = _Work(self.restart_end, RESTART)
+        pause = _Work(self.pause_end if self.revision else 0.0, self.pause_length)
+        return [work for work in (restart, pause) if now < work.end]

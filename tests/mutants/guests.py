@@ -1,4 +1,4 @@
-"""Mutants of the waits that keep a protected guest from running twice (guests/core/)."""
+"""Mutants of the waits that keep an HA guest from running twice (guests/core/)."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ MUTANTS: list[Mutant] = [
         "start + ha_settings.grace_period + MARGIN",
         "start + MARGIN",
         "V1",
-        "A guest is restarted before the fence of its node has had its time.",
+        "A guest is restarted before its grace period is over.",
         harness="story:test_a_node_that_returns_for_a_moment_gets_the_whole_wait_again",
     ),
     Mutant(
         "guard-never-kills",
         TIMING,
-        "relaxed_until) >= grace_period",
-        "relaxed_until) >= math.inf",
+        "grace_start >= grace_period",
+        "grace_start >= math.inf",
         "V1",
-        "A guest outlives its patience.",
+        "A guest outlives its grace period.",
         harness=TAKEN,
     ),
     Mutant(
         "absence-counts-from-the-first-one",
         TIMING,
-        "        self._left |= dict.fromkeys(self._members - set(members), now)\n",
-        "        self._left = dict.fromkeys(self._members - set(members), now) | self._left\n",
+        "        self._left_at |= dict.fromkeys(departed, now)\n",
+        "        self._left_at = dict.fromkeys(departed, now) | self._left_at\n",
         "V1",
         "A node that has returned meanwhile is not waited for again.",
         harness="story:test_a_node_that_returns_for_a_moment_gets_the_whole_wait_again",
@@ -49,8 +49,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "absence-counts-without-a-majority",
         TIMING,
-        "min(self._since, now) if majority else math.inf",
-        "min(self._since, now)",
+        "min(self._majority_since, now) if majority else math.inf",
+        "min(self._majority_since, now)",
         "V1",
         "A node counts the time in which it was cut off itself.",
         harness="story:test_a_node_counts_an_absence_only_while_it_has_a_majority",
@@ -61,22 +61,22 @@ MUTANTS: list[Mutant] = [
         "        if ha_settings.relaxed:\n            start",
         "        if False:\n            start",
         "V1",
-        "A guest is restarted while its guard is relaxed.",
+        "A guest is restarted while its fencer is relaxed.",
         harness=NEVER_RETURNS,
     ),
     Mutant(
         "mark-replaces-the-usual-wait",
         TIMING,
-        "self._marks[vmid][1] + ha_settings.relaxed)",
-        "self._marks[vmid][1] + ha_settings.relaxed - ha_settings.grace_period - MARGIN)",
+        "self._marks[vmid].first_seen + ha_settings.relaxed)",
+        "self._marks[vmid].first_seen + ha_settings.relaxed - ha_settings.grace_period - MARGIN)",
         "V1",
-        "A guest is restarted as soon as its guard is armed again.",
+        "A guest is restarted as soon as its fencer is armed again.",
         harness=NEVER_RETURNS,
     ),
     Mutant(
         "second-mark-counts-from-the-first",
         TIMING,
-        " or self._marks[vmid][0] != ha_settings.revision:",
+        " or self._marks[vmid].revision != ha_settings.revision:",
         ":",
         "V1",
         "A mark that was renewed is not waited for again.",
@@ -85,26 +85,26 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "guard-stays-relaxed",
         TIMING,
-        "max(self._since, relaxed_until) >= grace_period",
-        "max(self._since, math.inf if relaxed_until else 0.0) >= grace_period",
+        "max(self._isolated_since, relaxed_until)",
+        "max(self._isolated_since, math.inf if relaxed_until else 0.0)",
         "V1",
-        "A planned restart relaxes the guard without a time limit.",
+        "A planned restart relaxes the fencer without a time limit.",
         harness=NEVER_RETURNS,
     ),
     Mutant(
         "guard-has-no-patience",
         TIMING,
-        "relaxed_until) >= grace_period",
-        "relaxed_until) >= min(grace_period, 10)",
+        "grace_start >= grace_period",
+        "grace_start >= min(grace_period, 10)",
         "V2",
-        "A guest dies in an outage that is shorter than its patience.",
+        "A guest dies in an outage that is shorter than its grace period.",
         harness="story:test_a_guest_runs_through_an_outage_within_its_patience",
     ),
     Mutant(
         "relaxed-guard-kills",
         TIMING,
-        "max(self._since, relaxed_until) >= grace_period",
-        "self._since >= grace_period",
+        "max(self._isolated_since, relaxed_until)",
+        "self._isolated_since",
         "V2",
         "Guests die during a planned restart.",
         harness="story:test_guests_do_not_notice_a_planned_restart_of_each_node",
@@ -115,16 +115,16 @@ MUTANTS: list[Mutant] = [
         "return Step(before, ha_settings._replace(",
         "return Step(max(before, wanted), ha_settings._replace(",
         "V1",
-        "The guard relaxes although the mark may never be committed.",
+        "The fencer relaxes although the mark may never be committed.",
         harness="story:test_a_guard_does_not_relax_for_a_mark_that_was_not_committed",
     ),
     Mutant(
         "given-up-without-arming",
         PLANNED,
-        "before = min(present, max(wanted, now) if ha_settings.relaxed else now)",
+        "before = min(present, limit)",
         "before = present",
         "V1",
-        "The mark is removed while the guard is still relaxed.",
+        "The mark is removed while the fencer is still relaxed.",
         harness="story:test_a_guard_is_armed_when_its_mark_has_been_given_up",
     ),
     Mutant(
@@ -135,7 +135,7 @@ MUTANTS: list[Mutant] = [
         "            return Step(before, None, wanted)\n"
         "        if ha_settings.relaxed != mark:\n",
         "V1",
-        "The guard is relaxed for longer on the strength of the old mark.",
+        "The fencer is relaxed for longer on the strength of the old mark.",
         harness="story:test_a_second_mark_is_counted_from_its_own_start",
     ),
     Mutant(
@@ -144,7 +144,7 @@ MUTANTS: list[Mutant] = [
         "DRIFT = 1.02\n",
         "DRIFT = 1.0\n",
         "V1",
-        "A fast clock ends the wait for a long window too early.",
+        "A fast clock ends the wait for a long HA pause too early.",
         harness="story:test_a_long_window_allows_for_clocks_that_differ_in_speed",
     ),
     Mutant(
@@ -153,7 +153,7 @@ MUTANTS: list[Mutant] = [
         "if self.revision or node in self.unconfirmed else",
         "if self.revision else",
         "V2",
-        "The guests of a node that has not confirmed the end of maintenance are restarted at once.",
+        "The guests of a node that has not confirmed the end of an HA pause are restarted at once.",
         harness="story:test_maintenance_suspends_the_restart_of_a_guest_whose_node_is_already_lost",
     ),
     Mutant(
@@ -162,7 +162,7 @@ MUTANTS: list[Mutant] = [
         "        start = max(start, planned.suspended_until(node))\n",
         "",
         "V2",
-        "Guests without a mark are restarted during maintenance.",
+        "Guests without a mark are restarted during an HA pause.",
         harness="story:test_maintenance_suspends_the_restart_of_a_guest_whose_node_is_already_lost",
     ),
     Mutant(
@@ -171,7 +171,7 @@ MUTANTS: list[Mutant] = [
         "now + SETTLE)",
         "now)",
         "V2",
-        "A restarted daemon that answers slowly at first costs the guests their patience.",
+        "A restarted daemon that answers slowly at first costs the guests their grace period.",
         harness=f"{SERVICES}::test_the_guard_is_armed_again_soon_after_the_new_daemon_has_a_majority",
     ),
     Mutant(
@@ -180,7 +180,7 @@ MUTANTS: list[Mutant] = [
         "host.planned, asked, majority_ring",
         "host.planned, boot_time(), majority_ring",
         "V1",
-        "A takeover relies on what it has read while the owner was still present.",
+        "A failover relies on what it has read while the owner was still present.",
         harness=f"{SERVICES}::test_a_takeover_does_not_rely_on_a_read_from_before_the_absence",
     ),
     Mutant(
@@ -189,14 +189,14 @@ MUTANTS: list[Mutant] = [
         '            raise NoQuorum("pausing the fencer needs a majority of the votes")\n',
         "            pass\n",
         "V1",
-        "The guard relaxes for a mark that only a quorate minority has.",
+        "The fencer relaxes for a mark that only a quorate minority has.",
         harness=f"{SERVICES}::test_a_mark_that_only_a_minority_has_relaxes_no_guard",
     ),
     Mutant(
         "taken-from-a-member",
         TIMING,
-        "node in self._members or ",
-        "",
+        " or node in self._members:",
+        ":",
         "V1",
         "The absence of a node is counted while it is a member.",
         harness="test:guests/fencing/test_absences.py::"
@@ -208,7 +208,7 @@ MUTANTS: list[Mutant] = [
         " or ring != self._ring:",
         ":",
         "V1",
-        "A takeover relies on verdicts that are out of date.",
+        "A failover relies on verdicts that are out of date.",
         harness="test:guests/test_timing.py::test_a_ring_that_was_not_seen_prevents_a_restart",
     ),
     Mutant(
@@ -223,8 +223,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "mark-counts-from-before-its-sight",
         TIMING,
-        "= ha_settings.revision, now\n",
-        "= ha_settings.revision, -math.inf\n",
+        "_SeenMark(ha_settings.revision, now)",
+        "_SeenMark(ha_settings.revision, -math.inf)",
         "V1",
         "A node that has rebooted does not wait for the whole mark.",
         harness="story:test_an_early_end_of_maintenance_does_not_shorten_the_wait_for_a_node_that_misses_it",
@@ -235,7 +235,7 @@ MUTANTS: list[Mutant] = [
         ".seconds, asked, absent)",
         ".seconds, boot_time(), absent)",
         "V2",
-        "A service that stalls while it reads the window prolongs it.",
+        "A service that stalls while it reads the HA pause prolongs it.",
         harness=f"{SERVICES}::test_a_window_counts_from_before_it_was_read",
     ),
     Mutant(
@@ -244,7 +244,7 @@ MUTANTS: list[Mutant] = [
         "        if revision == self.revision:\n",
         "        if False:\n",
         "V2",
-        "Maintenance never ends.",
+        "An HA pause never ends.",
         harness=f"{SERVICES}::test_a_window_ends_by_itself_although_the_service_restarts",
     ),
     Mutant(
@@ -253,7 +253,7 @@ MUTANTS: list[Mutant] = [
         'PlannedWork(*(read_record(paths.run / "planned") or ()))',
         "PlannedWork()",
         "V2",
-        "A restart of the service prolongs the window.",
+        "A restart of the service prolongs the HA pause.",
         harness=f"{SERVICES}::test_a_window_ends_by_itself_although_the_service_restarts",
     ),
     Mutant(
@@ -262,7 +262,7 @@ MUTANTS: list[Mutant] = [
         "        if revision == self.revision:\n",
         "        if self.revision:\n",
         "V2",
-        "Guests die at the first end of a window that was extended.",
+        "Guests die at the first end of an HA pause that was extended.",
         harness="story:test_an_extension_of_maintenance_is_waited_for",
     ),
     Mutant(
@@ -271,7 +271,7 @@ MUTANTS: list[Mutant] = [
         "Duty.NONE if planned.revision else Duty.START",
         "Duty.START",
         "V2",
-        "A guest that has crashed is restarted during maintenance.",
+        "A guest that has crashed is restarted during an HA pause.",
         harness=f"{SERVICES}::test_a_guest_that_crashes_during_maintenance_is_restarted_afterwards",
     ),
     Mutant(
@@ -280,7 +280,7 @@ MUTANTS: list[Mutant] = [
         "if not pending or not deadline.left:",
         "if True:",
         "V2",
-        "The service answers before its guard follows the planned work.",
+        "The service answers before its fencer follows the planned work.",
         harness=f"{SERVICES}::test_maintenance_on_and_off_return_when_the_guard_has_followed",
     ),
     Mutant(
@@ -298,7 +298,7 @@ MUTANTS: list[Mutant] = [
         'failures = await _update_fencers(session, "is paused")',
         "failures = {}",
         "V2",
-        "`ha pause` returns while the guards still fence.",
+        "`ha pause` returns while the fencers still fence.",
         harness=f"{SERVICES}::test_maintenance_on_and_off_return_when_the_guard_has_followed",
     ),
     Mutant(
@@ -316,7 +316,7 @@ MUTANTS: list[Mutant] = [
         'failures = await _update_fencers(session, "is armed")',
         "failures = {}",
         "V2",
-        "`ha resume` returns while the guards are still relaxed.",
+        "`ha resume` returns while the fencers are still relaxed.",
         harness=f"{SERVICES}::test_maintenance_on_and_off_return_when_the_guard_has_followed",
     ),
     Mutant(
@@ -325,7 +325,7 @@ MUTANTS: list[Mutant] = [
         "while not fencer.ask():",
         "while False:",
         "V1",
-        "The replacement of a guard restarts the patience of its guests.",
+        "The replacement of a fencer restarts the grace period of its guests.",
         harness="test:guests/fencing/test_fencer.py::test_a_guard_is_not_replaced_without_a_majority",
     ),
     Mutant(
@@ -340,8 +340,8 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "moved-to-a-closed-node",
         "guests/cluster/tree.py",
-        ' | dict.fromkeys(closing_paths(to["name"]), 0))',
-        ")",
+        'change.conditions |= dict.fromkeys(closing_paths(to["name"]), 0)',
+        "pass",
         "P1",
         "A guest arrives just after the maintenance of its target has begun.",
         harness="test:guests/service/test_node_maintenance.py::"
