@@ -34,7 +34,7 @@ def command(role: str, name: str, socket_path: str, lab: Path | None, log_level:
 
     To use it, run on each node: systemctl enable --now clusterd-guests
     """
-    # Each role imports only what it needs, so that a guest starts quickly and the guard stays small.
+    # Each role imports only what it needs, so that a guest starts quickly and the fencer stays small.
     paths = HostPaths(lab)
     if role in ("qemu", "power-off"):
         from guests.qemu import starter
@@ -43,15 +43,19 @@ def command(role: str, name: str, socket_path: str, lab: Path | None, log_level:
             starter.become_qemu()
         starter.power_off(paths, name)
         return 0
+
     if role == "thaw":
         from guests.qemu import quiescing
 
-        return int(not all([quiescing.release(folder) for folder in paths.run.glob("*/")]))  # noqa: C419  try each
+        released = [quiescing.release(folder) for folder in paths.run.glob("*/")]  # try each, even after a failure
+        return 0 if all(released) else 1
+
     log = configure_logging(log_level)
-    if role in ("guard", "new-guard"):
+    if role in ("guard", "new-guard"):  # the fencer; installed units use these words
         from guests.fencing.fencer import run_fencer
 
         run_fencer(socket_path, paths, log, replaces=int(os.environ["MAINPID"]) if role == "new-guard" else 0)
+
     from guests.service.main import run_service
 
     os._exit(run_service(socket_path, paths, log))  # a thread may be waiting for a storage that hangs

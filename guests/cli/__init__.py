@@ -1,1 +1,1 @@
-"""Adds the commands `clusterctl guest` and `qm`."""
+"""Adds the commands `clusterctl guest`, `clusterctl ha`, `clusterctl storage` and `qm`."""

@@ -76,10 +76,8 @@ async def list_backups(ui: Terminal, session: Session, vmid: int | None) -> None
 
         shown = new_table(("Backup", "left"), ("Name", "left"), ("Time", "left"), ("Size", "right"), ("On", "left"))
         for row in rows:
-            size, nodes = (
-                "damaged" if row["bytes"] is None else format_size(row["bytes"]),
-                join_names(row["nodes"], ", "),
-            )
+            size = "damaged" if row["bytes"] is None else format_size(row["bytes"])
+            nodes = join_names(row["nodes"], ", ")
             shown.add_row(row["backup"], printable(row["name"] or "-"), format_moment(row["time"]), size, nodes)
         return shown
 

@@ -22,9 +22,11 @@ from guests.cluster import tree
 from guests.cluster.calls import Call
 
 LEAVE = b"\x0f"  # Ctrl-O, as in Proxmox VE
-_RECENT, _ALL = 1024, 64 << 10  # bytes of earlier output: when attaching, and after a move
-_PIECE = 1024
-_MAX_WAIT, _RETRY = 180.0, 0.5  # seconds to wait for a service, and between two attempts
+_FIRST_BACKLOG = 1024  # bytes of earlier output to show when attaching
+_FULL_BACKLOG = 64 << 10  # bytes of earlier output to ask for when attaching again, such as after a migration
+_PIECE = 1024  # bytes
+_MAX_WAIT = 180.0  # seconds to wait for a service
+_RETRY = 0.5  # seconds between two attempts
 
 
 @command
@@ -38,19 +40,24 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
     """
     if ui.json:
         raise UsageError("a console has no --json")
-    guest, keys, display = await session.read_guest(vmid), asyncio.Queue[bytes](1), _Display(ui)
+
+    guest = await session.read_guest(vmid)
+    keys = asyncio.Queue[bytes](1)
+    display = _Display(ui)
     await session.join_group()
     ui.prepare_stream()
-    reading, waiting = asyncio.create_task(_read_keys(keys)), None
+    reading = asyncio.create_task(_read_keys(keys))
+    waiting: Deadline | None = None
+
     with _raw_terminal() as is_terminal:
         leave = f"press Ctrl-{'O' if is_terminal else 'C'} to leave"
         while not reading.done():
             try:
-                exchange, node = await session.join_group(), await tree.require_node(session.cluster, guest.node)
+                exchange = await session.join_group()
+                node = await tree.require_node(session.cluster, guest.node)
+                backlog = _FULL_BACKLOG if display.run else _FIRST_BACKLOG
                 try:
-                    async with exchange.call(
-                        node, "console", vmid=vmid, backlog=_ALL if display.run else _RECENT
-                    ) as call:
+                    async with exchange.call(node, "console", vmid=vmid, backlog=backlog) as call:
                         display.on_attached(guest.node, await call.expect("attached"))
                         _notify(f"VM {vmid} on {guest.node}; {leave}")
                         waiting = None
@@ -59,8 +66,11 @@ async def console(ui: Terminal, session: Session, vmid: int) -> None:
                 except Conflict:
                     if not display.run:
                         raise
-                before, guest = guest.node, await session.read_guest(vmid)
-                if guest.node == before:
+
+                # QEMU has exited on that node. Follow the guest if it has migrated.
+                previous_node = guest.node
+                guest = await session.read_guest(vmid)
+                if guest.node == previous_node:
                     _notify(f"VM {vmid} is off")
                     return
             except (Failed, OutcomeUnknown, NoDaemon, Timeout) as error:
@@ -84,12 +94,16 @@ class _Display:
     def __init__(self, ui: Terminal) -> None:
         self._ui = ui
         self.run: tuple[str, object] | None = None
-        self._received = self._shown = 0  # positions in that QEMU's output
+        # Positions in that QEMU's output.
+        self._received = 0
+        self._shown = 0
 
     def on_attached(self, node: str, fields: dict[str, Any]) -> None:
-        run, start = (node, fields["since"]), fields["start"]
+        run = (node, fields["since"])
+        start = fields["start"]
         self._shown = min(self._shown, fields["end"]) if run == self.run else 0
-        self.run, self._received = run, start
+        self.run = run
+        self._received = start
 
     def on_output(self, data: bytes) -> None:
         self._ui.write(data[max(0, self._shown - self._received) :])
@@ -109,7 +123,8 @@ async def _relay(display: _Display, call: Call, keys: asyncio.Queue[bytes], read
         while True:
             await call.send("input", data=await keys.get())
 
-    showing, sending = asyncio.create_task(show()), asyncio.create_task(send())
+    showing = asyncio.create_task(show())
+    sending = asyncio.create_task(send())
     try:
         await asyncio.wait((showing, reading), return_when=asyncio.FIRST_COMPLETED)
         if showing.done():
@@ -122,7 +137,8 @@ async def _relay(display: _Display, call: Call, keys: asyncio.Queue[bytes], read
 
 async def _read_keys(keys: asyncio.Queue[bytes]) -> None:
     """Put standard input into the queue `keys` until the user presses Ctrl-O. EOF does not close the console."""
-    loop, readable = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    readable = asyncio.Event()
     while sys.stdin is not None:
         with suppress(PermissionError):  # a file is always readable
             loop.add_reader(0, readable.set)

@@ -33,11 +33,9 @@ async def pause(ui: Terminal, session: Session, seconds: int) -> None:
     DLM and sbd is not paused.
     """
     result = await ha_pause.pause_ha(session, seconds)
-    notes = (
-        [f"HA resumes at {format_moment(end)}. To resume it earlier, run: clusterctl ha resume"]
-        if (end := result["until"])
-        else []
-    )
+    notes = []
+    if end := result["until"]:
+        notes.append(f"HA resumes at {format_moment(end)}. To resume it earlier, run: clusterctl ha resume")
     print_result(ui, result, *notes)
 
 

@@ -29,27 +29,27 @@ async def status(ui: Terminal, session: Session) -> None:
     the nodes' reports, which can be up to a minute old.
     """
     await session.catch_up()
-    found = await read_ha_status(session.cluster)
-    ui.print_answer(found, lambda: _render(found))
+    ha_status = await read_ha_status(session.cluster)
+    ui.print_answer(ha_status, lambda: _render(ha_status))
 
 
-def _render(found: HaStatus) -> RenderableType:
+def _render(ha_status: HaStatus) -> RenderableType:
     from rich.console import Group
     from rich.text import Text
 
     from clusterd.cli.render import BAD, GOOD, new_table
 
     headline = Text("HA is active.")
-    if found["until"] is not None:
-        end = format_moment(found["until"])
+    if ha_status["until"] is not None:
+        end = format_moment(ha_status["until"])
         headline = Text(f"HA is paused until {end}. To resume it now, run: clusterctl ha resume", "yellow")
-    if not found["guests"]:
+    if not ha_status["guests"]:
         empty = Text("There are no HA guests. To add one, run: clusterctl ha add ID")
-        return Group(headline, empty) if found["paused"] else empty
+        return Group(headline, empty) if ha_status["paused"] else empty
 
     styles = {"automatic": GOOD, "manual": "yellow", "paused": "yellow", "none": BAD}
     table = new_table(("ID", "right"), *((heading, "left") for heading in _HEADINGS))
-    for guest in found["guests"]:
+    for guest in ha_status["guests"]:
         table.add_row(
             str(guest["id"]),
             Text(printable(guest["name"])),
@@ -59,7 +59,7 @@ def _render(found: HaStatus) -> RenderableType:
             Text(guest["failover"], styles[guest["failover"]]),
             join_first(guest["failover_nodes"], 4) or "-",
         )
-    notes = [Text(printable(line)) for guest in found["guests"] for line in _explain(guest)]
+    notes = [Text(printable(line)) for guest in ha_status["guests"] for line in _explain(guest)]
     return Group(headline, "", table, "", *notes) if notes else Group(headline, "", table)
 
 

@@ -21,7 +21,8 @@ from guests.admin.summaries import describe_remaining
 from guests.cli.runner import guest_id, other_node, print_result, with_session
 from guests.config.options import parse_network
 
-_NETWORK, _TYPE = Value(parse_network), one_of("secure", "insecure")
+_NETWORK = Value(parse_network)
+_TYPE = one_of("secure", "insecure")
 
 
 def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:

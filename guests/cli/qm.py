@@ -29,7 +29,8 @@ from guests.cluster.overview import read_overview
 from guests.config.machine import parse_machine
 
 _VMID = Parameter("vmid", "The ID of the VM.", "<integer> (100 - 999999999)", integer(1))
-_KEY, _KEYS = r"[a-z][\w-]*", "Each configuration key is an option, such as --memory 2048."
+_KEY = r"[a-z][\w-]*"
+_KEYS_HELP = "Each configuration key is an option, such as --memory 2048."
 _ABBREVIATED = {"sshkey": "sshkeys", "core": "cores", "socket": "sockets"}
 """The abbreviations of options that are common in guides. The first is in Proxmox VE's own."""
 
@@ -57,7 +58,7 @@ COMMANDS = (
         arguments=(_VMID, Parameter("newid", "The clone's ID.", "<integer>", integer(LEAST_ID))),
     ),
     _command("cloudinit update", "update_seed", "Check the settings for cloud-init. Each start builds its drive."),
-    _command("create", "create", f"Create a VM. {_KEYS}", Parameter("start", "Start it."))._replace(others=_KEY),
+    _command("create", "create", f"Create a VM. {_KEYS_HELP}", Parameter("start", "Start it."))._replace(others=_KEY),
     _command(
         "destroy",
         "destroy",
@@ -118,7 +119,7 @@ COMMANDS = (
     ),
     _command("reset", "reset", "Reset the VM."),
     _command(
-        "set", "set_keys", f"Change the VM. {_KEYS}", Parameter("delete", "The keys to remove.", "<list>")
+        "set", "set_keys", f"Change the VM. {_KEYS_HELP}", Parameter("delete", "The keys to remove.", "<list>")
     )._replace(others=_KEY),
     _command(
         "shutdown",
@@ -206,12 +207,11 @@ def import_disk(vmid: int, source: str, storage: str, **given: Any) -> int:
 
 
 def resize(vmid: int, disk: str, size: str) -> int:
-    return _forward(
-        "resize",
-        vmid,
-        disk,
-        f"{size.rstrip('0123456789')}{-(-int(size) >> 10)}K" if size.lstrip("+").isdecimal() else size,
-    )
+    if size.lstrip("+").isdecimal():  # without a unit, qm means bytes, but clusterctl means GiB
+        sign = size.rstrip("0123456789")
+        kib = -(-int(size) >> 10)  # rounded up
+        size = f"{sign}{kib}K"
+    return _forward("resize", vmid, disk, size)
 
 
 def template(vmid: int) -> int:
@@ -257,14 +257,16 @@ def show_config(vmid: int) -> int:
 
 def _state(state: str | None, since: int | None) -> str:
     """Translate a guest's state to the Proxmox VE status. Any guest with a QEMU process counts as `running`."""
-    return "unknown" if state is None else "running" if since else "stopped"
+    if state is None:
+        return "unknown"
+    return "running" if since else "stopped"
 
 
 @with_session
 async def _print_list(ui: Terminal, session: Session) -> None:
     await session.catch_up()
-    me = (await tree.require_node(session.cluster))["name"]
-    rows = [row for row in (await read_overview(session.cluster)).guests if row["node"] == me]
+    this_node = (await tree.require_node(session.cluster))["name"]
+    rows = [row for row in (await read_overview(session.cluster)).guests if row["node"] == this_node]
     if rows:
         write(f"{'VMID':>10} {'NAME':<20} {'STATUS':<10} MEM(MB)\n")
     for row in rows:

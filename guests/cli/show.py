@@ -47,7 +47,9 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     row = next((one for one in (await read_overview(session.cluster)).guests if one["id"] == guest.vmid), None)
     if row is None:
         raise NotFound(f"VM {guest.vmid} has just been removed")
-    rules, plan = await list_rules(session.cluster, [vmid]), None
+
+    rules = await list_rules(session.cluster, [vmid])
+    plan = None
     with suppress(ValueError):
         plan = parse_plan((await tree.read_file(session.cluster, backup_plan_path(vmid))).text)
 
@@ -93,9 +95,15 @@ def _table(rows: list[GuestRow]) -> RenderableType:
     left = [(name, "left") for name in ("Name", "Node", "State")]
     table = new_table(("ID", "right"), *left, ("Memory", "right"), ("Options", "left"))
     for row in rows:
-        options = [*(["onboot"] if row["onboot"] else []), *(["HA"] if row["grace_period_s"] else [])]
+        options = []
+        if row["onboot"]:
+            options.append("onboot")
+        if row["grace_period_s"]:
+            options.append("HA")
         options += [f"replica on {replica['node']}" for replica in row["replicas"]]
-        options += ["changes pending"] if row["pending"] else []
+        if row["pending"]:
+            options.append("changes pending")
+
         memory = format_size(row["memory_mib"] << 20) if row["memory_mib"] else "-"
         table.add_row(
             str(row["id"]), printable(row["name"]), row["node"], _state(row), memory, printable(", ".join(options))

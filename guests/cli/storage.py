@@ -14,7 +14,7 @@ from guests.admin.renaming import rename_storage
 from guests.admin.session import Session
 from guests.cli.runner import print_result, with_session
 
-_place = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE, metavar="LOCATION")
+_location = argument("place", "a directory, lvm:GROUP or zfs:DATASET", LOCAL_FILE, metavar="LOCATION")
 
 
 @command
@@ -25,14 +25,14 @@ def list_storages(ui: Terminal) -> None:
     cells = [("Storage", "Allowed", "Location")]
     cells += [(row["name"] or "-", "yes" if row["allowed"] else "no", row["place"]) for row in rows]
     width = max(len(name) for name, _, _ in cells)
-    lines = [printable(f"{name:{width}}  {state:7}  {place}") for name, state, place in cells]
+    lines = [printable(f"{name:{width}}  {state:7}  {location}") for name, state, location in cells]
     if not all(row["allowed"] for row in rows):
         lines += ["", "To allow a location on this host, run: clusterctl storage allow LOCATION"]
     ui.print_answer({"storages": rows}, lambda: "\n".join(lines))
 
 
 @command
-@_place
+@_location
 @options.dry_run
 def allow(ui: Terminal, place: str, dry_run: bool) -> None:
     """Allow guest volumes in a storage location.
@@ -45,7 +45,7 @@ def allow(ui: Terminal, place: str, dry_run: bool) -> None:
 
 
 @command
-@_place
+@_location
 @options.dry_run
 def withdraw(ui: Terminal, place: str, dry_run: bool) -> None:
     """Stop allowing guest volumes in a location.

@@ -1,6 +1,6 @@
-"""Reads and writes `ha/placement/VMID`, the rules for where a guest runs, and judges nodes by them. No I/O.
+"""Reads and writes `ha/placement/VMID`, a guest's affinity rules, and judges nodes by them. No I/O.
 
-Two guests are kept together or apart only if both files name the other guest. A guest that gets the number of a
+Two guests are kept together or apart only if both files name the other guest. A guest that gets the ID of a
 destroyed one therefore inherits no rule.
 """
 
@@ -21,7 +21,7 @@ class Rule(NamedTuple):
     """The rules of one guest.
 
     nodes, sites:    the nodes and the sites to which it is restricted. With neither, all are allowed. Nodes are given
-                     by name, because a host that is replaced, or joins a restored cluster, gets another id.
+                     by name, because a host that is replaced, or joins a restored cluster, gets another ID.
     together, apart: the guests with which it should, and should not, share a node.
     """
 
@@ -39,29 +39,30 @@ class Rule(NamedTuple):
 
 
 def parse_rule(text: str) -> Rule:
-    """Parse a guest's file. Invalid numbers are skipped."""
+    """Parse a guest's file. Invalid VMIDs are skipped."""
     words = {key: tuple(value.split()[:_MAX_WORDS]) for key, value in read_keys(text).items()}
 
-    def numbers(key: str) -> tuple[int, ...]:
-        return tuple(int(one) for one in words.get(key, ()) if one.isascii() and one.isdigit() and len(one) < 11)
+    def vmids(key: str) -> tuple[int, ...]:
+        return tuple(int(word) for word in words.get(key, ()) if word.isascii() and word.isdigit() and len(word) < 11)
 
-    return Rule(words.get("nodes", ()), words.get("sites", ()), numbers("together"), numbers("apart"))
+    return Rule(words.get("nodes", ()), words.get("sites", ()), vmids("together"), vmids("apart"))
 
 
 class Rules(dict[int, Rule]):
-    """Guest number -> its rules. A guest without a file has empty ones."""
+    """VMID -> the guest's rules. A guest without a file has empty ones."""
 
     def __missing__(self, vmid: int) -> Rule:
         return Rule()
 
     def partners(self, vmid: int, kind: str) -> list[int]:
         """Return the guests that are kept `together` with a guest, or `apart` from it."""
-        return [one for one in getattr(self[vmid], kind) if one != vmid and vmid in getattr(self[one], kind)]
+        named = getattr(self[vmid], kind)
+        return [other for other in named if other != vmid and vmid in getattr(self[other], kind)]
 
     def objections(self, vmid: int, node: str, owners: Mapping[int, str]) -> Iterator[tuple[int, str]]:
         """Yield the other guest and a sentence for each rule of together or apart that a guest breaks on a node.
 
-        owners: the node of each guest. Omit those that are about to move.
+        owners: the node of each guest. Omit those that are about to migrate.
         """
         for other in self.partners(vmid, "together"):
             if owners.get(other, node) != node:

@@ -10,9 +10,10 @@ from typing import NamedTuple
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number, require_match, split_properties
 
-DEFAULT_TIME, DEFAULT_KEEP = "02:00", "7"
+DEFAULT_TIME = "02:00"
+DEFAULT_KEEP = "7"
 _PERIODS = {"last": "%F %T", "hourly": "%F %H", "daily": "%F", "weekly": "%G %V", "monthly": "%Y %m", "yearly": "%Y"}
-_FIRST_SUNDAY = 3 * 86400
+_FIRST_SUNDAY = 3 * 86400  # Unix time
 
 
 class BackupPlan(NamedTuple):
@@ -39,9 +40,10 @@ class BackupPlan(NamedTuple):
 
     def find_expired(self, times: Iterable[int]) -> set[int]:
         """Return the Unix times of the backups that no rule keeps. The newest one is always kept."""
-        ordered, kept = sorted(times), set[int]()
+        ordered = sorted(times)
+        kept: set[int] = set()
         for period, count in parse_keep(self.keep).items():
-            newest = {time.strftime(_PERIODS[period], time.localtime(one)): one for one in ordered}
+            newest = {time.strftime(_PERIODS[period], time.localtime(made)): made for made in ordered}
             kept.update(list(newest.values())[-count:])
         return set(ordered) - kept
 
@@ -64,6 +66,9 @@ def parse_time(text: str) -> str:
 def parse_plan(text: str) -> BackupPlan:
     """Parse a guest's file. Raises ValueError."""
     keys = read_keys(text)
-    parse_keep(keep := keys.get("keep", DEFAULT_KEEP))
-    storage, every = require_match(r"[\w.-]{1,80}", keys.get("storage", "")), keys.get("every", "")
-    return BackupPlan(storage, parse_number(every, 1, 1 << 40), parse_time(keys.get("at", DEFAULT_TIME)), keep)
+    keep = keys.get("keep", DEFAULT_KEEP)
+    parse_keep(keep)  # only to check it
+    storage = require_match(r"[\w.-]{1,80}", keys.get("storage", ""))
+    every = parse_number(keys.get("every", ""), 1, 1 << 40)
+    at = parse_time(keys.get("at", DEFAULT_TIME))
+    return BackupPlan(storage, every, at, keep)

@@ -38,7 +38,7 @@ def parse_setting(key: str, text: str) -> tuple[str, Any]:
 def seed_files(name: str, settings: Mapping[str, Any], nics: Iterable[Nic]) -> dict[str, str]:
     """Return the name and the text of each file of a guest's seed.
 
-    The instance id is a hash of the other files. cloud-init therefore runs again after a change, but not after a move.
+    The instance ID is a hash of the other files. So cloud-init runs again after a change, but not after a migration.
 
     settings: the results of `parse_setting`.
     """
@@ -60,14 +60,18 @@ def seed_files(name: str, settings: Mapping[str, Any], nics: Iterable[Nic]) -> d
     files = {"user-data": "#cloud-config\n" + json.dumps({key: value for key, value in user.items() if value})}
     if network:  # otherwise, cloud-init uses DHCP
         resolver = {"address": settings.get("nameserver", []), "search": settings.get("searchdomain", [])}
-        network += [{"type": "nameserver", **resolver}] if any(resolver.values()) else []
+        if any(resolver.values()):
+            network.append({"type": "nameserver", **resolver})
         files["network-config"] = json.dumps({"version": 1, "config": network})
-    return files | {"meta-data": json.dumps({"instance-id": hashlib.sha256(ascii(files).encode()).hexdigest()[:40]})}
+
+    instance_id = hashlib.sha256(ascii(files).encode()).hexdigest()[:40]
+    return files | {"meta-data": json.dumps({"instance-id": instance_id})}
 
 
 def _parse_subnets(text: str) -> list[dict[str, str]]:
     """Parse a value such as `ip=192.0.2.10/24,gw=192.0.2.1,ip6=auto`."""
-    given, subnets = split_properties(text), []
+    given = split_properties(text)
+    subnets = []
     for suffix, interface in (("", ipaddress.IPv4Interface), ("6", ipaddress.IPv6Interface)):
         address = given.pop(f"ip{suffix}", "")
         if kind := _AUTOMATIC.get((f"ip{suffix}", address)):

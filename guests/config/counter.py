@@ -1,8 +1,8 @@
-"""Provides a 512-byte guest for demos and tests: a boot sector that runs a counter.
+"""Provides a 512-byte VM for demos and tests: a boot sector that runs a counter.
 
-The guest increments the counter 100 times per second. It writes each value to the second sector of its disk, and prints
+The VM increments the counter 100 times per second. It writes each value to the second sector of its disk, and prints
 it on its serial port. After a restart, it continues from the value on the disk. A skipped or repeated value therefore
-reveals a faulty migration. The guest prints `E` after a disk error. The power button or the `q` key switches it off.
+reveals a faulty migration. The VM prints `E` after a disk error. The power button or the `q` key switches it off.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ _PROGRAM = (  # 16-bit x86, loaded at 0x7c00
 
 
 def counter_disk(dirty_pages: int = 0) -> bytes:
-    """Return the disk image of the counter guest.
+    """Return the disk image of the counter VM.
 
-    dirty_pages: how many memory pages the guest modifies per increment; at most MAX_DIRTY_PAGES.
+    dirty_pages: how many memory pages the VM modifies per increment; at most MAX_DIRTY_PAGES.
     """
     assert 0 <= dirty_pages <= MAX_DIRTY_PAGES
     packet = struct.pack("<BBHHHQ", 16, 0, 1, 0x8000, 0, 1)  # one sector, in memory at 0x8000, on disk at number 1

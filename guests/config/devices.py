@@ -1,4 +1,4 @@
-"""Parses the disks and network cards in a guest's configuration file. Source: qm.conf(5) of Proxmox VE."""
+"""Parses the disks and network interfaces in a VM's configuration file. Source: qm.conf(5) of Proxmox VE."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from dataclasses import dataclass
 from guests.config.syntax import parse_flag, parse_number, refuse_others, require_match, split_properties
 
 DISK_KEY = re.compile(r"(scsi)([12]?\d|30)|(virtio|sata)([0-5])|(ide)([0-3])", re.ASCII)
-EFI_DISK, TPM_DISK = "efidisk0", "tpmstate0"
+EFI_DISK = "efidisk0"
+TPM_DISK = "tpmstate0"
 VOLUME_KEY = re.compile(rf"{DISK_KEY.pattern}|{EFI_DISK}|{TPM_DISK}", re.ASCII)
-"""The keys of disks and CD drives, and of the small volumes that keep the EFI variables and the TPM's state."""
+"""The keys of disks and CD/DVD drives, and of the small volumes that keep the EFI variables and the TPM's state."""
 NIC_KEY = re.compile(r"net([0-5])")
 NIC_MODELS = {"virtio": "virtio-net-pci", **{name: name for name in ("e1000", "e1000e", "rtl8139", "vmxnet3")}}
 """The name in the file -> QEMU's device."""
@@ -32,11 +33,11 @@ _NIC_TUNING = ("firewall", "queues", "rate")
 
 @dataclass(frozen=True, slots=True)
 class Disk:
-    """A disk, a CD drive, or the volume for the EFI variables or the TPM's state.
+    """A disk, a CD/DVD drive, or the volume for the EFI variables or the TPM's state.
 
     key:      the configuration key, such as scsi0. It consists of `bus` and `index`.
-    volume:   `STORAGE:NAME`; "" for a CD drive that is empty or has the seed.
-    seed:     True for the CD drive with the seed for cloud-init, which is built at each start.
+    volume:   `STORAGE:NAME`; "" for a CD/DVD drive that is empty or has the seed.
+    seed:     True for the CD/DVD drive with the seed for cloud-init, which is built at each start.
     direct:   True if reads and writes bypass the host's cache.
     backup:   False if backups omit it.
     version:  the value of `efitype`, or the TPM's version; otherwise "".
@@ -70,7 +71,7 @@ class Disk:
 
 @dataclass(frozen=True, slots=True)
 class Nic:
-    """A network card.
+    """A network interface.
 
     tag, mtu: 0 if not set. An MTU of 1 stands for that of the bridge.
     ignored:  the properties that are not applied.

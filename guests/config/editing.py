@@ -13,7 +13,7 @@ from guests.config.guest_file import read_keys
 from guests.config.syntax import split_properties
 
 UNUSED_KEY = re.compile(r"unused\d{1,3}", re.ASCII)
-MAX_SIZE = 1 << 50
+MAX_SIZE = 1 << 50  # bytes
 _UNITS = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
 _NOT_COPIED = re.compile(r"unused\d+|lock|parent")
 _AT_ONCE = re.compile(rf"{UNUSED_KEY.pattern}|description|tags|meta|parent|onboot|protection|lock|startup")
@@ -37,7 +37,8 @@ def edit_text(text: str, changes: Mapping[str, str | None]) -> str:
 
 def find_pending(running: str, text: str) -> list[str]:
     """Return the keys whose values in a guest's file take effect only at its next start."""
-    old, new = read_keys(running), read_keys(text)
+    old = read_keys(running)
+    new = read_keys(text)
     return sorted(
         key for key in old.keys() | new.keys() if old.get(key) != new.get(key) and not _AT_ONCE.fullmatch(key)
     )
@@ -48,8 +49,9 @@ def parse_size(text: str) -> int:
 
     Raises ValueError.
     """
-    found = re.fullmatch(r"(\d{1,16}(?:\.\d{1,6})?)([KMGT]?)", text, re.ASCII)
-    if found is None or (size := int(float(found[1]) * _UNITS[found[2] or "G"])) > MAX_SIZE:
+    match = re.fullmatch(r"(\d{1,16}(?:\.\d{1,6})?)([KMGT]?)", text, re.ASCII)
+    size = int(float(match[1]) * _UNITS[match[2] or "G"]) if match else None
+    if size is None or size > MAX_SIZE:
         raise ValueError(f"expected a size such as 32G or 512M, not {text[:40]!r}")
     return -(-size >> 20) << 20
 
@@ -73,13 +75,13 @@ def with_volume(value: str, volume: object, **more: str) -> str:
 
 
 def address_of(value: str) -> str:
-    """Return the MAC address in the value of a network card's key, or ""."""
+    """Return the MAC address in the value of a network interface's key, or ""."""
     found = re.search(r"(?<==)([0-9A-F]{2}:){5}[0-9A-F]{2}", value.upper())
     return found[0] if found else ""
 
 
 def with_address(value: str, address: str) -> str:
-    """Return the value of a network card's key with a MAC address. Raises ValueError."""
+    """Return the value of a network interface's key with a MAC address. Raises ValueError."""
     given = split_properties(value, "model")
     model = next((name for name in NIC_MODELS if name in given), given.get("model", "virtio"))
     others = (item for item in given.items() if item[0] not in (model, "model", "macaddr"))
@@ -106,27 +108,34 @@ def list_identities(keys: Mapping[str, str]) -> set[str]:
 
 
 def describe_new(keys: Mapping[str, str], disks: Sequence[str], cdrom: str, nics: Sequence[str]) -> dict[str, str]:
-    """Return the settings for `guest create`. The guest boots from its first disk, or from its CD while that is empty.
+    """Return the settings for `guest create`. The VM boots from its first disk, or from the ISO image if that fails.
 
     disks: such as `local:32G`.
-    cards: the properties of each network card, except its model.
+    cdrom: the volume of an ISO image, or "".
+    nics:  the properties of each network interface, except its model.
     """
     settings = {"ostype": "l26", "scsihw": "virtio-scsi-pci", "serial0": "socket", "vga": "std"}
     settings |= {f"scsi{index}": f"{disk},discard=on" for index, disk in enumerate(disks)}
-    settings |= {"ide2": f"{cdrom},media=cdrom"} if cdrom else {}
+    if cdrom:
+        settings["ide2"] = f"{cdrom},media=cdrom"
     settings |= {f"net{index}": f"virtio,{nic}" for index, nic in enumerate(nics)}
-    order = ["scsi0"] * bool(disks) + ["ide2"] * bool(cdrom)
-    settings["boot"] = f"order={';'.join(order)}" if order else "cdn"  # whatever it gets later: disk, CD, network
+
+    order = []
+    if disks:
+        order.append("scsi0")
+    if cdrom:
+        order.append("ide2")
+    settings["boot"] = f"order={';'.join(order)}" if order else "cdn"  # whatever it gets later: disk, CD/DVD, network
     return {**settings, **keys}
 
 
 def derive_keys(
     keys: Mapping[str, str], vmid: int, volumes: Mapping[str, object], mac_prefix: bytes | None
 ) -> dict[str, str]:
-    """Return the keys for a copy of a guest, whose file must be valid.
+    """Return the keys for a clone or a restored guest. The original file must be valid.
 
-    volumes:    the new volume of each disk. The other disks are omitted, but CD drives stay.
-    mac_prefix: that of new MAC addresses, or None to keep the addresses and the UUID.
+    volumes:    the new volume of each disk. The other disks are omitted, but CD/DVD drives stay.
+    mac_prefix: the prefix of new MAC addresses, or None to keep the addresses and the UUID.
     """
     derived = {"vmgenid": str(uuid.uuid4())} if keys.get("vmgenid", "0") != "0" else {}
     for key, value in keys.items():

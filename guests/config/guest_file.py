@@ -11,7 +11,7 @@ from clusterd.paths import guests_folder
 from guests.config.syntax import parse_flag, parse_number, split_properties
 
 DEFAULT_MEMORY = 512  # MiB
-MAX_MEMORY = 1 << 24
+MAX_MEMORY = 1 << 24  # MiB
 
 
 def guest_path(node: str, vmid: int) -> str:
@@ -19,12 +19,12 @@ def guest_path(node: str, vmid: int) -> str:
 
 
 def renumbering_lock(old: int | str) -> str:
-    """Return the first line of a guest's file while its volumes may still have the number `old`."""
+    """Return the first line of a guest's file while its volumes may still have the VMID `old`."""
     return f"lock: renumber-{old}\n"
 
 
 def parse_owners(vmlist: str) -> dict[int, str]:
-    """Return the owner of each virtual machine, from the text of the special file `.vmlist`."""
+    """Return the owner of each VM, from the text of the special file `.vmlist`."""
     listed = json.loads(vmlist).get("ids", {})
     return {int(vmid): guest["node"] for vmid, guest in listed.items() if guest["type"] == "qemu"}
 

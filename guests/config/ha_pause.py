@@ -1,4 +1,4 @@
-"""Reads and writes `ha/maintenance`, the file that suspends fencing and automatic restarts in the whole cluster."""
+"""Reads and writes `ha/maintenance`, the file that pauses HA: no guest is fenced or restarted automatically."""
 
 from __future__ import annotations
 
@@ -8,15 +8,15 @@ from clusterd.text import parse_duration
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
-MAX_HA_PAUSE = 86400
+MAX_HA_PAUSE = 86400  # seconds
 OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: they still fence and restart"
 
 
 class HaPause(NamedTuple):
-    """A maintenance window.
+    """An HA pause.
 
     seconds: its length, which each node counts on its own clock.
-    since:   the Unix time at which it was opened. It is only shown, and decides nothing.
+    since:   the Unix time at which it began. It is only shown, and decides nothing.
     """
 
     seconds: int
@@ -28,14 +28,14 @@ class HaPause(NamedTuple):
 
 
 def parse_length(text: str) -> int:
-    """Parse the length of a new window, such as `30m`, into seconds. Raises ValueError."""
+    """Parse the length of a new pause, such as `30m`, into seconds. Raises ValueError."""
     if (seconds := parse_duration(text)) > MAX_HA_PAUSE:
         raise ValueError("expected at most 1d")
     return int(seconds)
 
 
 def parse_pause(text: str) -> HaPause:
-    """Parse the file. An empty or invalid text is a window of 0 seconds."""
+    """Parse the file. An empty or invalid text is a pause of 0 seconds."""
     keys = read_keys(text)
     try:
         seconds = parse_number(keys.get("seconds", ""), 1, MAX_HA_PAUSE)

@@ -1,7 +1,7 @@
-"""Reads and writes `ha/guests/VMID`, the file that marks a guest for automatic restart.
+"""Reads and writes `ha/guests/VMID`, the file that makes a guest an HA guest.
 
-Proxmox VE's ha/resources.cfg is deliberately ignored. Using it would enable automatic restart for guests that have
-never passed the safety checks.
+Proxmox VE's ha/resources.cfg is deliberately ignored. Using it would enable HA for guests that have never passed the
+safety checks.
 """
 
 from __future__ import annotations
@@ -12,19 +12,20 @@ from clusterd.paths import PROTECTED_GUESTS
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
-DEFAULT_GRACE_PERIOD, MAX_GRACE_PERIOD = 10, 3600
+DEFAULT_GRACE_PERIOD = 10  # seconds
+MAX_GRACE_PERIOD = 3600  # seconds
 
 
 class HaSettings(NamedTuple):
-    """The automatic restart settings of a guest.
+    """The settings of an HA guest.
 
-    patience: seconds for which the guest runs on a node without quorum, before it is killed.
-    node:     the id of the node that runs the guest, or 0 if the guest was stopped on purpose. A node only ever
-              writes its own id, and thereby guarantees to kill the guest in time.
-    relaxed:  the mark of planned work: the seconds for which that node's guard may ignore a lost majority, or 0.
-    revision: that of the file; 0 if it is unknown.
+    grace_period: seconds for which the guest runs on a node without quorum, before it is fenced.
+    node:         the ID of the node that runs the guest, or 0 if the guest was stopped on purpose. A node only ever
+                  writes its own ID, and thereby guarantees to fence the guest in time.
+    relaxed:      the mark of planned work: the seconds for which that node's fencer may ignore a lost majority, or 0.
+    revision:     the file's revision; 0 if it is unknown.
 
-    In the file, the value of the key `patience` includes `relaxed`.
+    In the file, the key `patience` holds the sum of `grace_period` and `relaxed`.
     """
 
     grace_period: int
@@ -43,7 +44,7 @@ def ha_settings_path(vmid: int) -> str:
 
 
 def parse_ha_settings(text: str, revision: int = 0) -> HaSettings | None:
-    """Parse a guest's protection file. Return None if the text is empty or invalid."""
+    """Parse a guest's HA settings. Return None if the text is empty or invalid."""
     keys = read_keys(text)
     try:
         relaxed = parse_number(keys.get("relaxed", "0"), 0, 1 << 20)

@@ -1,4 +1,4 @@
-"""Reads and edits replication.cfg, which lists the nodes that keep copies of local disks.
+"""Reads and edits replication.cfg, which lists the nodes that keep replicas of local disks.
 
 Each job is a section `local: VMID-NUMBER` with the keys `target`, `source` and `schedule`, as in Proxmox VE (pvesr(1)).
 Only schedules with a fixed interval are supported. Editing a job preserves all other jobs and keys.
@@ -20,10 +20,10 @@ _NAME = re.compile(r"([1-9]\d{0,9})-\d{1,9}", re.ASCII)
 
 
 class Job(NamedTuple):
-    """A job that copies the local disks of a guest.
+    """A job that replicates the local disks of a guest.
 
     name:  `VMID-NUMBER`.
-    every: seconds between two copies; None if the schedule is not supported.
+    every: seconds between two runs; None if the schedule is not supported.
     """
 
     name: str
@@ -87,9 +87,9 @@ def remove_jobs(text: str, vmid: int, target: str | None = None) -> str:
 
 
 def reverse_jobs(text: str, vmid: int, old: str, new: str) -> str:
-    """Return replication.cfg, updated for a guest that moves from node `old` to node `new`.
+    """Return replication.cfg, updated for a guest that migrates or fails over from node `old` to node `new`.
 
-    A job that copied the guest to `new` copies it to `old` from now on.
+    A job that replicated the guest to `new` replicates it to `old` from now on.
     """
     sections = parse_sections(text)
     own = [one for one in sections if _is_job(one, vmid, None)]
@@ -101,7 +101,7 @@ def reverse_jobs(text: str, vmid: int, old: str, new: str) -> str:
 
 
 def _guest_of(section: Section) -> int:
-    """Return the guest number of a section of replication.cfg, or 0 if the section is not a replication job."""
+    """Return the VMID of a section of replication.cfg, or 0 if the section is not a replication job."""
     found = _NAME.fullmatch(section.name)
     return int(found[1]) if found and section.kind == "local" else 0
 

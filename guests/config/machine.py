@@ -21,9 +21,9 @@ from guests.config.syntax import parse_flag, parse_number, refuse_others, requir
 
 Value = TypeVar("Value")
 LEVEL = 2
-"""Counts the changes of the hardware that the same file yields. A guest keeps its level until its next start.
+"""The hardware level, which rises whenever a new version builds other hardware from the same file.
 
-Version 0.4.0 has level 2, the oldest that is supported.
+A VM keeps its level until its next start. Version 0.4.0 has level 2, the oldest that is supported.
 """
 DEFAULT_DOWN = 180
 """Seconds that a guest gets to shut down."""
@@ -55,7 +55,7 @@ _LEVELS = {
     "x86-64-v3": _LEVEL_3,
     "x86-64-v4": (*_LEVEL_3, "+avx512f", "+avx512bw", "+avx512cd", "+avx512dq", "+avx512vl"),
 }
-"""Proxmox VE's own processor types: QEMU's qemu64 with these features. Source: the x86-64 psABI, section 3.1.1."""
+"""Proxmox VE's own CPU types: QEMU's qemu64 with these features. Source: the x86-64 psABI, section 3.1.1."""
 
 
 class Startup(NamedTuple):
@@ -72,10 +72,10 @@ class Startup(NamedTuple):
 
 
 class Firmware(NamedTuple):
-    """A guest's UEFI firmware.
+    """A VM's UEFI firmware.
 
     is_large: True for the layout with 4 MB.
-    has_smm:  True if it protects its variables from the guest, which Secure Boot requires.
+    has_smm:  True if the guest OS cannot change its variables directly, which Secure Boot requires.
     has_keys: True if new variables contain Microsoft's keys.
     """
 
@@ -86,13 +86,13 @@ class Firmware(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Machine:
-    """The hardware of a guest.
+    """The hardware of a VM.
 
     memory:   MiB.
     cpu:      QEMU's model, followed by features such as `+aes`.
     chipset:  QEMU's machine type.
     firmware: None for SeaBIOS.
-    display:  QEMU's graphics card, perhaps with properties; "" if the guest has no screen.
+    display:  QEMU's graphics card, perhaps with properties; "" if the VM has no graphical console.
     rng:      the properties of the random number generator, if there is one.
     watchdog: the action when the watchdog expires; "" if there is none.
     seed:     the files for cloud-init, by name.
@@ -173,24 +173,32 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
     """
     reader = _Reader(text)
     read = reader.read
-    disks, nics = reader.read_all(VOLUME_KEY, parse_disk), reader.read_all(NIC_KEY, parse_nic)
+
+    # The order of these reads is the order of the errors in the message.
+    disks = reader.read_all(VOLUME_KEY, parse_disk)
+    nics = reader.read_all(NIC_KEY, parse_nic)
     windows = read("ostype", str, "other").startswith("w")
-    sockets, cores = read("sockets", _count, "1"), read("cores", _count, "1")
+    sockets = read("sockets", _count, "1")
+    cores = read("cores", _count, "1")
     read("vcpus", lambda text: require_match(str(sockets * cores), text), str(sockets * cores))
-    name, chipset = (
-        read("name", lambda text: require_match(NAME, text), f"vm{vmid}"),
-        read("machine", _parse_chipset, "pc"),
-    )
+    name = read("name", lambda text: require_match(NAME, text), f"vm{vmid}")
+    chipset = read("machine", _parse_chipset, "pc")
+
     is_uefi = read("bios", lambda text: require_match("seabios|ovmf", text), "seabios") == "ovmf"
     variables = next((disk for disk in disks if disk.key == EFI_DISK), None)
     is_large = variables is None or variables.version == "4m"
     has_smm = is_large and variables is not None and "q35" in chipset
     firmware = Firmware(is_large, has_smm, variables is not None and variables.has_keys) if is_uefi else None
-    settings, has_seed = dict(reader.read_all(cloud_init.KEY, cloud_init.parse_setting)), any(one.seed for one in disks)
+
+    seed_settings = dict(reader.read_all(cloud_init.KEY, cloud_init.parse_setting))
+    has_seed = any(disk.seed for disk in disks)
+
     serial_display = bool(re.match("(type=)?serial", reader.left.get("vga", "")))
-    display, audio = read("vga", _parse_display, ""), read("audio0", _parse_audio, "")
+    display = read("vga", _parse_display, "")
+    audio = read("audio0", _parse_audio, "")
     read("arch", lambda text: require_match("x86_64", text), "x86_64")
     boot_disk = read("bootdisk", str, "")
+
     machine = Machine(
         vmid=vmid,
         name=name,
@@ -211,7 +219,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
         rng=read("rng0", _parse_rng, ""),
         watchdog=read("watchdog", _parse_watchdog, ""),
         audio=audio,
-        seed=cloud_init.seed_files(name, settings, nics) if has_seed else {},
+        seed=cloud_init.seed_files(name, seed_settings, nics) if has_seed else {},
         balloon=read("balloon", str, "") != "0",
         agent=read("agent", lambda text: parse_flag(split_properties(text, "enabled").get("enabled", "0")), "0"),
         controller=CONTROLLERS[read("scsihw", lambda text: require_match("|".join(CONTROLLERS), text), "lsi")],
@@ -224,7 +232,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
         startup=read("startup", parse_startup, ""),
         ignored=(
             *filter(_TUNING.fullmatch, reader.left),
-            *(() if has_seed else settings),
+            *(() if has_seed else seed_settings),
             *([EFI_DISK] if variables and not firmware else []),
             *([f"pre-enrolled-keys of {EFI_DISK}"] if firmware and firmware.has_keys and not has_smm else []),
             *(["driver of audio0"] if audio else []),
@@ -232,6 +240,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
             *(f"{name} of {nic.key}" for nic in nics for name in nic.ignored),
         ),
     )
+
     unknown = [key for key in reader.left if not _NOTES.fullmatch(key) and not _TUNING.fullmatch(key)]
     if problems := [*reader.problems, *_find_shared_volumes(disks), *map(_describe_unknown, unknown)]:
         listed = "; ".join(problems[:10])
@@ -247,9 +256,16 @@ def _describe_unknown(key: str) -> str:
 
 
 def _find_shared_volumes(disks: tuple[Disk, ...]) -> list[str]:
-    first: dict[str, str] = {}
-    others = [one for one in disks if not one.read_only and first.setdefault(one.volume, one.key) != one.key]
-    return [f"{disk.key}: {first[disk.volume]} has the same volume" for disk in others]
+    """Return an error for each writable disk whose volume an earlier writable disk already uses."""
+    first_keys: dict[str, str] = {}  # by volume
+    errors = []
+    for disk in disks:
+        if disk.read_only:
+            continue
+        first_key = first_keys.setdefault(disk.volume, disk.key)
+        if first_key != disk.key:
+            errors.append(f"{disk.key}: {first_key} has the same volume")
+    return errors
 
 
 def parse_startup(text: str) -> Startup:
@@ -266,7 +282,8 @@ def _parse_cpu(text: str) -> tuple[str, ...]:
     given = split_properties(text, "cputype")
     model = require_match(r"(?!custom-)\w[\w.-]*", given.pop("cputype", "kvm64"))
     flags = [require_match(r"[+-]\w[\w.-]*", flag) for flag in given.pop("flags", "").split(";") if flag]
-    flags += ["kvm=off"] if parse_flag(given.pop("hidden", "0")) else []
+    if parse_flag(given.pop("hidden", "0")):
+        flags.append("kvm=off")
     refuse_others(given)
     return ("qemu64", *_LEVELS[model], *flags) if model in _LEVELS else (model, *flags)
 
@@ -279,7 +296,7 @@ def _parse_chipset(text: str) -> str:
 
 def _parse_display(text: str) -> str:
     given = split_properties(text, "type")
-    kind = re.sub(r"(?<=qxl)[234]|-gl", "", given.get("type", "std"))  # one screen, drawn by the processor
+    kind = re.sub(r"(?<=qxl)[234]|-gl", "", given.get("type", "std"))  # one monitor, drawn by the CPU
     if kind.startswith(("none", "serial")):
         return ""
     device = _DISPLAYS[require_match("|".join(_DISPLAYS), kind)]
@@ -295,9 +312,12 @@ def _parse_audio(text: str) -> str:
 def _parse_rng(text: str) -> dict[str, int] | None:
     given = split_properties(text, "source")
     require_match("/dev/u?random", given.pop("source", "/dev/urandom"))
-    limit, period = (parse_number(given.pop(*one), 0, 1 << 31) for one in (("max_bytes", "1024"), ("period", "1000")))
+    limit = parse_number(given.pop("max_bytes", "1024"), 0, 1 << 31)
+    period = parse_number(given.pop("period", "1000"), 0, 1 << 31)
     refuse_others(given)
-    return None if not text else {"max-bytes": limit, "period": period} if limit else {}
+    if not text:
+        return None
+    return {"max-bytes": limit, "period": period} if limit else {}
 
 
 def _parse_watchdog(text: str) -> str:
@@ -314,7 +334,7 @@ def _parse_serial(key: str, text: str) -> int:
 
 
 def _parse_boot(text: str, boot_disk: str, disks: tuple[Disk, ...], nics: tuple[Nic, ...]) -> tuple[str, ...]:
-    """Parse `order=scsi0;net0`, or the older letters: c for the boot disk, d for CD drives, n for the network."""
+    """Parse `order=scsi0;net0`, or the older letters: c for the boot disk, d for CD/DVD drives, n for the network."""
     given = split_properties(text, "legacy")
     if "order" in given:
         return tuple(dict.fromkeys(given["order"].split(";")))

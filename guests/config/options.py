@@ -1,4 +1,4 @@
-"""Interprets the options of datacenter.cfg that concern guests, and chooses the addresses for copying a guest.
+"""Interprets the options of datacenter.cfg that concern guests, and chooses the addresses for transfers.
 
 Source: "Guest VMID Auto-Selection" and "Guest Migration" in Proxmox VE's cluster manual.
 """
@@ -20,7 +20,7 @@ _DEFAULT_UPPER = 1_000_000
 
 
 class Route(NamedTuple):
-    """The network settings for copying a guest to another node.
+    """The network settings for migrating or replicating a guest to another node.
 
     network: the network to use, in CIDR notation; "" for the network of the cluster's first link.
     secure:  True to encrypt the guest's memory in transit. Disk data is always encrypted.
@@ -46,7 +46,8 @@ def read_route(text: str, option: str = "migration") -> Route:
     """
     if not read_properties(text, option):
         option = "migration"
-    given, limits = read_properties(text, option), read_properties(text, "bwlimit")
+    given = read_properties(text, option)
+    limits = read_properties(text, "bwlimit")
     default = "insecure" if read_keys(text).get("migration_unsecure") == "1" else "secure"
     kind = _convert(option, lambda: require_match("secure|insecure", given.get("type", default)))
     network = _convert(option, lambda: parse_network(given["network"])) if "network" in given else ""
@@ -55,7 +56,7 @@ def read_route(text: str, option: str = "migration") -> Route:
 
 
 def read_vmid_range(text: str) -> range:
-    """Return the range of numbers for new guests, from datacenter.cfg. Raises ConfigRefused if it is invalid."""
+    """Return the range of IDs for new guests, from datacenter.cfg. Raises ConfigRefused if it is invalid."""
     given = {"lower": str(LEAST_ID), "upper": str(_DEFAULT_UPPER), **read_properties(text, "next-id")}
     lower = _convert("next-id", lambda: parse_number(given["lower"], LEAST_ID, MAX_ID))
     return range(lower, _convert("next-id", lambda: parse_number(given["upper"], lower, MAX_ID + 1)))

@@ -44,7 +44,7 @@ class Volume:
     """A disk image or a block device.
 
     name:   its name in the storage, such as `100/vm-100-disk-0.qcow2` or `vm-100-disk-0`.
-    owner:  the number of the guest for which it was created; 0 for the image of a CD.
+    owner:  the ID of the guest for which it was created; 0 for an ISO image.
     format: raw or qcow2.
     base:   the name of the template's volume, if this one was created as its linked clone; otherwise "".
     window: the number of bytes at its start that a guest sees; 0 for all.
@@ -103,15 +103,19 @@ class Storages:
         """Return the volume `STORAGE:NAME`. Raises ConfigRefused."""
         storage_name, _, name = text.partition(":")
         storage = self.find(storage_name)
-        base, name = linked.groups() if storage.kind == "dir" and (linked := _LINKED.fullmatch(name)) else ("", name)
+        base = ""
+        if storage.kind == "dir" and (linked := _LINKED.fullmatch(name)):
+            base, name = linked.groups()
+
         if storage.kind == "dir" and (found := _FILE.fullmatch(name)) and _FILE.fullmatch(base or name):
             return Volume(storage, name, int(found[1] or 0), found[2] or "raw", base)
         if storage.kind != "dir" and (found := _DEVICE.fullmatch(name)):
             return Volume(storage, name, int(found[1]), "raw")
-        kinds = "formats other than raw and qcow2, and linked clones on ZFS, are not supported"
+
+        reason = "formats other than raw and qcow2, and linked clones on ZFS, are not supported"
         if storage.kind == "dir" and (found := _DEVICE.fullmatch(name)):  # guides assume a storage of LVM
-            kinds = f"a file has a name such as {storage_name}:{found[1]}/{name}.raw"
-        raise ConfigRefused(f"the volume {text[:120]} cannot be used: {kinds}")
+            reason = f"a file has a name such as {storage_name}:{found[1]}/{name}.raw"
+        raise ConfigRefused(f"the volume {text[:120]} cannot be used: {reason}")
 
     def importable(self, text: str) -> Volume:
         """Return the volume that `import-from` names: also a file in a storage's `import`. Raises ConfigRefused."""
@@ -119,24 +123,27 @@ class Storages:
         if not name:
             raise ConfigRefused("import-from must name a volume here", "put the image into a storage's folder `import`")
         storage = self.find(storage_name)
-        return (
-            Volume(storage, name, 0, "raw") if storage.kind == "dir" and _IMPORT.fullmatch(name) else self.volume(text)
-        )
+        if storage.kind == "dir" and _IMPORT.fullmatch(name):
+            return Volume(storage, name, 0, "raw")
+        return self.volume(text)
 
     def volumes(self, disks: Iterable[Disk]) -> dict[str, Volume]:
         """Return disk key -> volume, skipping empty drives.
 
         Raises ConfigRefused if a disk's volume cannot be used. The message names that disk.
         """
-        found = {}
-        for disk in filter(lambda disk: disk.volume, disks):
+        volumes = {}
+        for disk in disks:
+            if not disk.volume:
+                continue
             try:
-                found[disk.key] = volume = replace(self.volume(disk.volume), window=disk.window)
+                volume = replace(self.volume(disk.volume), window=disk.window)
                 if disk.key == TPM_DISK and volume.format != "raw":
                     raise ConfigRefused(f"the volume {volume} must have the format raw")
             except ConfigRefused as error:
                 raise ConfigRefused(f"{disk.key}: {error.message}") from None
-        return found
+            volumes[disk.key] = volume
+        return volumes
 
     def local_volumes(self, disks: Iterable[Disk]) -> dict[str, Volume]:
         """Return the volumes that must be copied if their guest is to run on another node. See `volumes`."""
@@ -177,7 +184,8 @@ def _parse_storage(section: Section) -> Storage:
         path = read("path", "/[ -~]*")
         return Storage(name, "dir", path, shared=True, mount=path)
     if kind == "dir":
-        path, mount = read("path", "/[ -~]*"), values.get("is_mountpoint", "0")
+        path = read("path", "/[ -~]*")
+        mount = values.get("is_mountpoint", "0")
         if not mount.startswith("/"):
             mount = path if parse_flag(mount) else ""
         return Storage(name, kind, path, shared=shared, mount=mount)

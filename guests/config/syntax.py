@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable
 
-_TRUE, _FALSE = ("1", "on", "yes", "true"), ("0", "off", "no", "false")
+_TRUE = ("1", "on", "yes", "true")
+_FALSE = ("0", "off", "no", "false")
 
 
 def split_properties(text: str, first: str = "") -> dict[str, str]:
@@ -13,15 +14,16 @@ def split_properties(text: str, first: str = "") -> dict[str, str]:
 
     first: the property name to assume for a value that has no `NAME=`.
     """
-    found: dict[str, str] = {}
+    properties: dict[str, str] = {}
     for part in filter(None, map(str.strip, text.split(","))):
         name, equals, value = part.partition("=")
         if not equals:
-            name, value = first, part
-        if not name or name in found:
+            name = first
+            value = part
+        if not name or name in properties:
             raise ValueError(f"unexpected {part[:40]!r}")
-        found[name] = value
-    return found
+        properties[name] = value
+    return properties
 
 
 def parse_flag(text: str) -> bool:

@@ -1,8 +1,8 @@
-"""Connects browsers to the screens and serial ports of guests, on whichever node they run.
+"""Connects browsers to the consoles and serial consoles of guests, on whichever node they run.
 
 A browser opens a WebSocket at the address of the page. For a guest on another node, this web service opens the same
 address there, with `?here`. Text messages are the answers of guests/cluster/console_socket.py, and binary messages are
-the bytes of the screen or port. The WebSocket closes when QEMU ends, and the page then asks again.
+the bytes of the console. The WebSocket closes when QEMU exits, and the page then asks again.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from guests.cluster import console_socket, tree
 from guests.cluster.console_socket import NAMES, Kind
 from guests.cluster.problems import START_HINT
 
-_PIECE = 64 << 10
+_PIECE = 64 << 10  # bytes
 _RATE = 16 << 20
 """Bytes per second that are read from a guest, so that its QEMU cannot keep the web service busy."""
 
@@ -66,7 +66,9 @@ async def _require_administrator(cluster: AsyncClient, kind: Kind) -> None:
 
 
 async def _relay(kind: Kind, callers: Callers, browser: WebSocket) -> None:
-    vmid, credential, address = browser.path_params["vmid"], credential_of(browser), address_of(browser)
+    vmid = browser.path_params["vmid"]
+    credential = credential_of(browser)
+    address = address_of(browser)
     async with callers.client_for(browser) as cluster:
         await _require_administrator(cluster, kind)
         guest = await tree.require_guest(cluster, vmid, linearizable=False)
@@ -130,7 +132,8 @@ async def _open_there(browser: WebSocket, node: Node, authority: bytes, record: 
         raise Failed(f"cannot reach {node['name']}: {error}", hint) from None
     async with other:
         with suppress(ConnectionClosed):
-            if "error" not in json.loads(answer := await other.recv(decode=True)):
+            answer = await other.recv(decode=True)
+            if "error" not in json.loads(answer):
                 await record()
             await browser.send_text(answer)
             await relay.pass_messages(browser, aiter(other), other.send)

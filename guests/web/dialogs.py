@@ -1,6 +1,6 @@
-"""Defines the dialogs that create, start, stop and move guests.
+"""Defines the dialogs that create, start, stop and migrate guests.
 
-A guest's page links to these dialogs, and passes the guest's number in the URL parameter `ID`.
+A guest's page links to these dialogs, and passes the guest's ID in the URL parameter `ID`.
 """
 
 from __future__ import annotations
@@ -28,11 +28,12 @@ if TYPE_CHECKING:
 def _about_guest(describe: Describe) -> Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]:
     """Return a function that builds a dialog for the guest in the request's URL.
 
-    It adds the guest's number and name to the title, and links back to the guest's page by default.
+    It adds the guest's ID and name to the title, and links back to the guest's page by default.
     """
 
     async def build(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
-        overview, wanted = await read_overview(cluster), request.query_params.get("ID", "")
+        overview = await read_overview(cluster)
+        wanted = request.query_params.get("ID", "")
         row = next((row for row in overview.guests if str(row["id"]) == wanted), None)
         if row is None:
             raise NotFound(f"there is no guest {wanted[:20]}", "choose one on the Guests page")
@@ -56,19 +57,23 @@ def _node_field(name: str, label: str, overview: Overview, without: str = "", pr
 
     It defaults to `prefer`, or else to the node with the most free memory.
     """
-    choices, reports = [], overview.reports
-    for node in (node for node in overview.nodes if node["name"] != without):
+    reports = overview.reports
+    choices = []
+    for node in overview.nodes:
+        if node["name"] == without:
+            continue
         if report := reports.get(node["name"]):
             choices.append(Choice(node["name"], node["name"], f"{size(report.memory << 20)} free"))
         else:
             problem = "clusterd-guests is not running" if node["online"] else "offline"
             choices.append(Choice(node["name"], node["name"], problem=problem))
-    usable = sorted(reports.keys() - {without}, key=lambda one: (one != prefer, -reports[one].memory >> 8, one))
+
+    usable = sorted(reports.keys() - {without}, key=lambda other: (other != prefer, -reports[other].memory >> 8, other))
     return Field(name, label, choices=tuple(choices), value=next(iter(usable), ""), required=True)
 
 
 def _replica_node(row: GuestRow) -> str:
-    """Return the node with the newest copy of a guest's disks, or ""."""
+    """Return the node with the newest replica of a guest's disks, or ""."""
     return max(row["replicas"], key=lambda replica: replica["time"] or 0)["node"] if row["replicas"] else ""
 
 
@@ -85,12 +90,13 @@ _ROUTE = (
 def _migrate(row: GuestRow, overview: Overview) -> Dialog:
     is_running = row["state"] != "stopped"
     text = "The VM keeps running, except for a short pause. " if is_running else ""
-    target = _node_field("NODE", "To", overview, row["node"], _replica_node(row))
-    online = (
-        Field("--online", "Migrate it while it runs (live migration)", type="checkbox", value="yes", required=True),
-    ) * is_running
     text += f"Local disks are copied too. If anything fails, the VM stays on {row['node']}."
-    return Dialog("guest migrate", "Migrate", text, (target, *online, *_ROUTE), "Migrate", "", unlimited=True)
+
+    fields = [_node_field("NODE", "To", overview, row["node"], _replica_node(row))]
+    if is_running:
+        label = "Migrate it while it runs (live migration)"
+        fields.append(Field("--online", label, type="checkbox", value="yes", required=True))
+    return Dialog("guest migrate", "Migrate", text, (*fields, *_ROUTE), "Migrate", "", unlimited=True)
 
 
 def _recover(row: GuestRow, overview: Overview) -> Dialog:
@@ -133,20 +139,21 @@ def _add_to_ha(row: GuestRow, _: Overview) -> Dialog:
 def _replicate(row: GuestRow, overview: Overview) -> Dialog:
     target = _node_field("NODE", "To", overview, row["node"], _replica_node(row))
     usable = [choice for choice in target.choices if not choice.problem]
-    absent = {replica["node"] for replica in row["replicas"]} - {
-        choice.value for choice in usable
-    }  # its job can be removed
-    fields = (
-        replace(target, choices=(*usable, *(Choice(name, name, "unavailable") for name in sorted(absent)))),
+
+    # An unavailable node that has a replica stays on the list, so that its job can be removed.
+    replica_nodes = {replica["node"] for replica in row["replicas"]}
+    absent = replica_nodes - {choice.value for choice in usable}
+    unavailable = [Choice(name, name, "unavailable") for name in sorted(absent)]
+
+    fields = [
+        replace(target, choices=(*usable, *unavailable)),
         Field("--every", "Interval", "Such as 30s, 15m, 2h or 1d. Default: 15m."),
-        *(
-            [Field("--remove", "Remove the replication job and the replica instead", type="checkbox")]
-            if row["replicas"]
-            else []
-        ),
-    )
+    ]
+    if row["replicas"]:
+        fields.append(Field("--remove", "Remove the replication job and the replica instead", type="checkbox"))
+
     text = "Another node keeps a replica of the VM's local disks. After the first run, only changed blocks are sent."
-    return Dialog("guest replicate", "Replicate", text, fields, "Apply", "", previews=False, unlimited=True)
+    return Dialog("guest replicate", "Replicate", text, tuple(fields), "Apply", "", previews=False, unlimited=True)
 
 
 def _destroy(row: GuestRow, overview: Overview) -> Dialog:

@@ -56,7 +56,8 @@ async def count_running(cluster: AsyncClient) -> dict[str, int]:
 
 async def load_list(request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
     overview = await read_overview(cluster)
-    find, sort = request.query_params.get("find", "")[:100], request.query_params.get("sort", "id")[:10]
+    find = request.query_params.get("find", "")[:100]
+    sort = request.query_params.get("sort", "id")[:10]
     return {
         "find": find,
         "sort": sort,
@@ -70,7 +71,8 @@ async def load_list(request: Request, cluster: AsyncClient, _: Status) -> Mappin
 
 
 async def load_one(request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any]:
-    vmid, overview = request.path_params["vmid"], await read_overview(cluster)
+    vmid = request.path_params["vmid"]
+    overview = await read_overview(cluster)
     row = next((row for row in overview.guests if row["id"] == vmid), None)
     if row is None:
         raise NotFound(f"there is no guest {vmid}", "it may have been destroyed")

@@ -49,7 +49,7 @@ class _Progress:
 
 
 def _run(workflow: Callable[[Job, Session], Awaitable[Result]], job: Job) -> Result:
-    """Run a workflow in an event loop, with the rights of the page's user."""
+    """Run a workflow in an event loop, with the permissions of the page's user."""
     if job.dry_run and workflow not in (_migrate, _drain, _recover, _add_to_ha):
         raise UsageError(f"{job.order.workflow} has no preview; nothing was changed")
 
@@ -109,7 +109,9 @@ async def _shut_down(job: Job, session: Session) -> Result:
 
 
 async def _migrate(job: Job, session: Session) -> Result:
-    vmid, node, online = _read_id(job), job.text("NODE"), job.has("--online")
+    vmid = _read_id(job)
+    node = job.text("NODE")
+    online = job.has("--online")
     return await migration.migrate(session, vmid, node, _read_transfer(job), online=online, dry_run=job.dry_run)
 
 
@@ -122,10 +124,11 @@ async def _drain(job: Job, session: Session) -> Result:
 
 
 async def _recover(job: Job, session: Session) -> Result:
-    vmid, notes = _read_id(job), []
+    vmid = _read_id(job)
+    notes = []
 
     async def confirm(risks: recovery.RecoveryRisks) -> None:
-        """Require the checkbox for a copy. The user has already confirmed that the node is off."""
+        """Require the checkbox for a replica. The user has already confirmed that the node is off."""
         if risks.replica_time and not job.has("--use-replica"):
             text = f"only a replica is available, and it is {format_age(time.time() - risks.replica_time)} old"
             raise UsageError(f"{text}; nothing was changed", 'select "Use the replica" to confirm')

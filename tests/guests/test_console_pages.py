@@ -1,4 +1,4 @@
-"""A guest's screen and serial console in a real browser, through the web service of a third node."""
+"""A VM's console and serial console in a real browser, through the web service of a third node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Only administrators reach a guest's screen and serial console. The daemon and QEMU are stand-ins."""
+"""Only administrators reach a VM's console and serial console. The daemon and QEMU are stand-ins."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The worker runs the guests' dialogs with the rights of the page's user, and loses no data without consent."""
+"""The worker runs the guests' dialogs with the permissions of the page's user, and loses no data without consent."""
 
 from __future__ import annotations
 

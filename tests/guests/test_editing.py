@@ -1,4 +1,4 @@
-"""Tests the pure parts of changing, seeding, copying and backing up a guest."""
+"""Tests the pure parts of changing, seeding, cloning and backing up a guest."""
 
 from __future__ import annotations
 

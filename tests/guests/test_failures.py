@@ -1,6 +1,6 @@
 """Nodes, networks, disks and quorum fail during a migration (docs/failures/a-vm-is-down.md).
 
-Afterwards at most one copy of the guest runs, on the node that has its file, and no count is missing.
+Afterwards at most one instance of the guest runs, on the node that has its file, and no count is missing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Guests of a lost node are taken by hand or restarted, from shared disks or from copies."""
+"""Guests of a lost node are recovered by hand or automatically, from shared disks or from replicas."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A QEMU that its guest has taken over can exhaust neither the host nor the service."""
+"""A QEMU that its guest has compromised can exhaust neither the host nor the service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Guests on hosts with systemd, with the rights that the installed units give."""
+"""Guests on hosts with systemd, with the permissions that the installed units give."""
 
 from __future__ import annotations
 

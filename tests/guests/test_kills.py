@@ -1,4 +1,4 @@
-"""Each process of a migration is killed at each step. Afterwards exactly one copy runs, and no count is missing."""
+"""Each process of a migration is killed at each step. Afterwards exactly one instance runs, and no count is missing."""
 
 from __future__ import annotations
 

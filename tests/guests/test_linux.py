@@ -1,4 +1,4 @@
-"""A real Linux (linux/build.sh) is moved, copied, frozen and restored while it writes."""
+"""A real Linux (linux/build.sh) is migrated, replicated, frozen and restored while it writes."""
 
 from __future__ import annotations
 

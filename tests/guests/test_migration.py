@@ -1,4 +1,4 @@
-"""Guests move, with and without their disks and their memory."""
+"""Guests migrate, with and without their disks and their memory."""
 
 from __future__ import annotations
 

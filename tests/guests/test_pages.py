@@ -1,4 +1,4 @@
-"""The web interface shows guests, starts and moves them, and its metrics and problems know them."""
+"""The web interface shows guests, starts and migrates them, and its metrics and problems know them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Protected guests neither pause nor die during a planned restart or maintenance."""
+"""HA guests keep running during a planned restart or an HA pause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The problems of guests have codes and times, and suggest a takeover only if it is possible."""
+"""The problems of guests have codes and times, and suggest a recovery only if it is possible."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A guest that the previous version has started keeps running and moving while the nodes are updated one by one."""
+"""A guest that the previous version has started keeps running and migrating while the nodes are updated one by one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Volumes and copies on this host, without a cluster. tests/vm/guests.py tries LVM."""
+"""Volumes and replicas on this host, without a cluster. tests/vm/guests.py tries LVM."""
 
 from __future__ import annotations
 

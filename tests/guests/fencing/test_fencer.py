@@ -1,4 +1,4 @@
-"""Tests what the guard does with the protected guests of its node."""
+"""Tests what the fencer does with the HA guests of its node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs the real services and guards of three nodes in this process, on a virtual clock.
+"""Runs the real services and fencers of three nodes in this process, on a virtual clock.
 
 Only the daemons, QEMU, systemd, the watchdogs and the connections of a migration are stand-ins. Disks are small files.
 Every test fails if a guest has run twice at the same time, or if a service has logged an internal error.

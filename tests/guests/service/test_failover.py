@@ -1,4 +1,4 @@
-"""Tests taking a guest from an absent node, by hand and automatically."""
+"""Tests recovering a guest from an absent node, by hand and automatically."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests protecting a guest, and the conditions under which a protected guest may run."""
+"""Tests `ha add` and `ha remove`, and the conditions under which an HA guest may run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tests that protection, replication and placement are checked again and again, and obeyed."""
+"""Tests that HA settings, replication and affinity rules are checked again and again, and obeyed."""
 
 from __future__ import annotations
 

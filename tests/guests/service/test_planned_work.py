@@ -1,4 +1,4 @@
-"""Tests how the services relax their guards for planned restarts and maintenance, and arm them again."""
+"""Tests how the services relax their fencers for planned restarts and HA pauses, and arm them again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A guest gets another number, and a storage another name. Both can be interrupted at any step and repeated."""
+"""A guest gets another ID, and a storage another name. Both can be interrupted at any step and repeated."""
 
 from __future__ import annotations
 

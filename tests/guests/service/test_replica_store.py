@@ -1,4 +1,4 @@
-"""Tests that a copy shows all disks at one moment, wherever its host fails."""
+"""Tests that a replica shows all disks at one moment, wherever its host fails."""
 
 from __future__ import annotations
 

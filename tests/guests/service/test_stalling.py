@@ -1,4 +1,4 @@
-"""Tests that a QEMU that its guest has taken over cannot save itself by keeping an operation waiting."""
+"""Tests that a QEMU that its guest has compromised cannot save itself by keeping an operation waiting."""
 
 from __future__ import annotations
 

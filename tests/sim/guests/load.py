@@ -1,4 +1,4 @@
-"""Runs protected guests in a simulated cluster, and offers what stories and other loads can do with them.
+"""Runs HA guests in a simulated cluster, and offers what stories and other loads can do with them.
 
 tests/sim/checkers/guests.py checks that none runs twice. Seconds are those of the guests' fast clocks (machine.py).
 """

@@ -1,6 +1,6 @@
-"""Simulates what a machine has for protected guests beside the service: QEMU processes, the guard and the fence.
+"""Simulates what a machine has for HA guests beside the service: QEMU processes, the fencer and the fence unit.
 
-The guard is the product's core, driven as in guests/fencing/fencer.py. Its clock runs SPEED times as fast as the
+The fencer is the product's core, driven as in guests/fencing/fencer.py. Its clock runs SPEED times as fast as the
 daemon's, so that the product's waits fit into a run unchanged. No rule depends on the ratio of the two clocks.
 """
 
