@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from typing import TypedDict, cast
 
-from clusterd.client import ConfigRefused
-from clusterd.paths import STORAGES
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.tree import Guest
-from guests.config.machine import parse_machine
-from guests.config.storage import Storages
 
 
 class HaAdded(TypedDict):
@@ -19,7 +15,7 @@ class HaAdded(TypedDict):
     grace_period_s:  the seconds that it survives without quorum.
     restart_after_s: the seconds from the failure of its node until its restart.
     nodes:           the nodes that can restart it.
-    automatic:       False if those nodes have only a replica of its disks, and wait for `guest recover`.
+    automatic:       False if the guest is replicated. Those nodes then wait for `guest recover`.
     """
 
     id: int
@@ -42,9 +38,11 @@ async def add_to_ha(session: Session, guest: Guest, grace_period: int, *, dry_ru
 
     grace_period: the seconds without quorum after which the guest's node fences the guest.
     """
-    if await _has_only_replicas(session, guest):
+    # The nodes never restart a guest that has a replication job, wherever its disks are.
+    is_replicated = bool(await tree.read_replica_nodes(session.cluster, guest.vmid))
+    if is_replicated:
         session.report.warn(
-            f"VM {guest.vmid} has local disks, and other nodes have only a replica: "
+            f"VM {guest.vmid} is replicated, and a replica lacks the latest changes: "
             f"if {guest.node} fails, the VM is not restarted automatically"
         )
 
@@ -59,23 +57,9 @@ async def add_to_ha(session: Session, guest: Guest, grace_period: int, *, dry_ru
         "grace_period_s": answer["patience_s"],
         "restart_after_s": answer["restart_after_s"],
         "nodes": answer["nodes"],
-        "automatic": not answer["asks"],
+        "automatic": not (answer["asks"] or is_replicated),
         "dry_run": dry_run,
     }
-
-
-async def _has_only_replicas(session: Session, guest: Guest) -> bool:
-    """Return True if a guest has local disks that are replicated."""
-    if not await tree.read_replica_nodes(session.cluster, guest.vmid):
-        return False
-
-    storage_file = await tree.read_file(session.cluster, STORAGES)
-    storages = Storages(storage_file.text, guest.node)
-    try:
-        machine = parse_machine(guest.vmid, guest.text)
-        return bool(storages.local_volumes(machine.disks))
-    except ConfigRefused:  # the guest's node refuses the request, and gives the reason
-        return False
 
 
 async def remove_from_ha(session: Session, vmid: int) -> HaRemoved:

@@ -92,10 +92,10 @@ async def resume_ha(session: Session) -> PauseState:
     changed = await _write_pause(session, "", "HA was resumed")
     session.report("HA is active again" if changed else "HA was not paused; nothing was changed")
 
-    failures = await _update_fencers(session, "is armed")
+    failures = await _update_fencers(session, "is active")
     for name, reason in failures.items():
         session.report.warn(
-            f"{name} has not confirmed that its fencer is armed ({reason}): "
+            f"{name} has not confirmed that self-fencing is active ({reason}): "
             "its guests cannot fail over until it confirms, or until the planned end of the pause"
         )
     return {"paused": False, "until": None, "changed": changed, "unconfirmed": list(failures)}
@@ -141,7 +141,7 @@ async def _update_fencers(session: Session, outcome: str) -> dict[str, str]:
             return error.message
         if pending:
             return f"it is busy with {label_list('VM', pending)}"
-        session.report(f"the fencer on {name} {outcome}")
+        session.report(f"self-fencing on {name} {outcome}")
         return ""
 
     reasons = await asyncio.gather(*map(update, names))

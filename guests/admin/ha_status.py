@@ -17,6 +17,7 @@ from guests.config.ha_settings import HaSettings
 from guests.config.machine import parse_machine
 from guests.config.storage import Storages
 from guests.core.majority import find_quorum_obstacles
+from guests.core.timing import MARGIN
 
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Status
@@ -27,7 +28,7 @@ class Failover(TypedDict):
 
     failover:       `automatic`; `manual` if it takes `guest recover`; `paused` if it waits for HA to resume; or `none`.
     failover_nodes: the nodes that could start the guest. Memory is judged for each guest on its own.
-    reason:         why the failover is not automatic; None if it is.
+    reason:         why the failover is not automatic, or why it is pending; otherwise None.
     cannot_run_on:  node -> the reason, for the other nodes that have the guest's disks.
     """
 
@@ -61,6 +62,7 @@ class _Cluster(NamedTuple):
     status: Status
     candidates: Candidates
     rules: Rules
+    held: set[int]
     storage_file: str
     is_paused: bool
 
@@ -73,6 +75,7 @@ async def read_ha_status(client: AsyncClient) -> HaStatus:
         status=await client.status(),
         candidates=await read_candidates(client),
         rules=await tree.read_rules(client),
+        held=await tree.read_held(client),
         storage_file=(await tree.read_file(client, STORAGES)).text,
         is_paused=pause.seconds > 0,
     )
@@ -129,6 +132,12 @@ def _predict(cluster: _Cluster, guest: Guest, settings: HaSettings) -> Failover:
         outlook |= {"failover": "manual", "reason": reason}
     elif cluster.is_paused:
         outlook |= {"failover": "paused", "reason": "HA is paused"}
+    elif not any(node["name"] == guest.node and node["online"] for node in cluster.status["nodes"]):
+        wait = f"{settings.grace_period + MARGIN:g} s"
+        outlook["reason"] = (
+            f"{guest.node} is offline. The failover begins after {wait}, "
+            "or later if the node failed during an HA pause or a planned restart"
+        )
     return outlook
 
 
@@ -142,7 +151,7 @@ def _find_node_obstacle(cluster: _Cluster, name: str, vmid: int, memory: int, ne
     if any(node["name"] == name and not cluster.rules[vmid].allows(node) for node in cluster.status["nodes"]):
         return RULE_FORBIDS  # the node needs a few seconds to report a new rule
     if needs_replica and vmid not in report.replicas:
-        return "it has no replica yet"
+        return "that node has no replica yet"
     if report.memory < memory:
         return f"only {format_size(report.memory << 20)} of memory are free"
     return ""
@@ -153,7 +162,7 @@ def _find_quorum_causes(status: Status, owner: str) -> list[str]:
     causes = find_quorum_obstacles(status)
     for node in status["nodes"]:
         if node["name"] == owner and node["online"] and node["id"] not in status["may_fail"]["nodes"]:
-            causes.append(f"the cluster cannot continue without {owner}; see `clusterctl status`")
+            causes.append(f"if {owner} failed now, the other nodes could not continue; see `clusterctl status`")
     return causes
 
 
@@ -162,8 +171,12 @@ def _find_manual_cause(cluster: _Cluster, guest: Guest, settings: HaSettings, ha
     owner_ids = [node["id"] for node in cluster.status["nodes"] if node["name"] == guest.node]
     if has_local_disks:
         return "other nodes have only a replica of its disks"
+    if guest.vmid in cluster.candidates.replica_nodes:
+        return "its disks are shared, but it still has a replication job; remove that job"
+    if guest.vmid in cluster.held:
+        return "it is on hold after a restore; see `clusterctl guest release --help`"
     if not settings.node:
-        return "it was stopped on purpose"
+        return "it is stopped; HA applies once you start it"
     if settings.node not in owner_ids:
         return "its configuration file was moved by hand"
     return None

@@ -112,7 +112,7 @@ def _report_findings(report: Report, source: str, target: str, findings: dict[st
         report.warn(f"the replica on {target} is from {date}, {age} old: all later changes will be lost")
 
     if findings["fenced"]:
-        report(f"the VM is an HA guest, so {source} has fenced it by now")
+        report(f"the VM is an HA guest, so {source} has powered it off by now")
         return
 
     until = "until it is stopped"
@@ -125,4 +125,4 @@ def _report_findings(report: Report, source: str, target: str, findings: dict[st
         report.warn(f"{unlocked}: block devices are not locked: if the VM runs twice, its data is corrupted")
     if findings["locked"]:
         locked = ", ".join(findings["locked"])
-        report.warn(f"{locked}: QEMU's file lock prevents a second start, if the file system shares locks")
+        report.warn(f"{locked}: a second start is refused only if this storage supports locks across nodes")

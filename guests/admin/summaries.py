@@ -37,9 +37,9 @@ def describe_ha(result: HaAdded, owner: str) -> list[str]:
     """Describe what happens to an HA guest without quorum, and if its node `owner` fails."""
     delay = f"{result['restart_after_s']:g} s"
     nodes = " or ".join(result["nodes"])
-    fenced = f"The VM is stopped if its node has no quorum for {result['grace_period_s']} s (the grace period)."
+    fenced = f"If its node has no quorum for {result['grace_period_s']} s (the grace period), the VM is powered off."
     if result["automatic"]:
-        return [fenced, f"If {owner} fails, {nodes} restarts the VM after {delay}."]
+        return [fenced, f"If {owner} fails while the VM is running, {nodes} restarts the VM after {delay}."]
     return [
         fenced,
         f"If {owner} fails, the VM is not restarted automatically. To start it from its replica on {nodes},",

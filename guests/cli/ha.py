@@ -22,7 +22,7 @@ from guests.config.ha_settings import DEFAULT_GRACE_PERIOD, MAX_GRACE_PERIOD
     metavar="S",
     type=number(1, MAX_GRACE_PERIOD),
     default=DEFAULT_GRACE_PERIOD,
-    help=f"seconds that it may run without quorum; default: {DEFAULT_GRACE_PERIOD}",
+    help=f"power it off after S seconds without quorum; default: {DEFAULT_GRACE_PERIOD}",
 )
 @old_spelling("--patience", "grace_period", metavar="S", type=number(1, MAX_GRACE_PERIOD))
 @options.dry_run

@@ -68,5 +68,7 @@ def _explain(guest: HaGuest) -> Iterator[str]:
         yield f"VM {guest['id']} cannot fail over: {guest['reason']}"
     elif guest["failover"] == "manual":
         yield f"VM {guest['id']} is not restarted automatically: {guest['reason']}"
+    elif guest["failover"] == "automatic" and guest["reason"]:
+        yield f"VM {guest['id']} is waiting for its failover: {guest['reason']}"
     for node, reason in guest["cannot_run_on"].items():
         yield f"VM {guest['id']} cannot restart on {node}: {reason}"

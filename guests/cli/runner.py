@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import os
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Mapping
@@ -74,8 +73,7 @@ def with_session(function: Callable[..., Awaitable[int | None]]) -> Callable[...
     """Wrap an async function as a command. The function is called with the Terminal and a new Session."""
 
     async def connect(ui: Terminal, values: dict[str, Any]) -> int:
-        credential = os.environ.get("CLUSTERD_CREDENTIAL", "")
-        async with AsyncClient(ui.socket(), name="clusterctl", credential=credential, origin=find_origin()) as cluster:
+        async with AsyncClient(ui.socket(), name="clusterctl", origin=find_origin()) as cluster:
             session = _Printer(ui, cluster).session
             try:
                 return await function(ui, session, **values) or 0

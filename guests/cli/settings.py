@@ -45,7 +45,9 @@ def read_pairs(pairs: tuple[tuple[str, str], ...]) -> dict[str, str]:
     return given
 
 
-key_values = argument("pairs", "a key of qm.conf", Value(_parse_pair), metavar="KEY=VALUE", nargs=-1, required=False)
+key_values = argument(
+    "pairs", "a setting, such as memory=4096", Value(_parse_pair), metavar="KEY=VALUE", nargs=-1, required=False
+)
 
 
 @command

@@ -56,7 +56,6 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     def human() -> RenderableType:
         from clusterd.cli.render import facts
 
-        grace_period = row["grace_period_s"]
         return facts(
             ("VM", printable(f"{row['id']} ({row['name']})")),
             ("Node", row["node"]),
@@ -64,7 +63,7 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
             *([("On this node for", format_age(time.time() - row["since"]))] if row["since"] else []),
             *((label, printable(text)) for label, text in describe_hardware(guest, row)),
             ("Start at boot", "yes" if row["onboot"] else "no"),
-            ("HA", f"yes, with a grace period of {grace_period} s" if grace_period else "no"),
+            ("HA", _describe_ha(row)),
             *(("Replica", printable(_describe_replica(replica))) for replica in row["replicas"]),
             *(("Affinity", printable(describe_rule(rule))) for rule in rules),
             *([("Backups", describe_plan(plan))] if plan else []),
@@ -120,6 +119,13 @@ def _state(row: GuestRow) -> Text:
     return Text.assemble(
         (printable(describe_state(row)), style), printable(f": {row['detail']}") if row["detail"] else ""
     )
+
+
+def _describe_ha(row: GuestRow) -> str:
+    if not row["grace_period_s"]:
+        return "no"
+    limit = "; no automatic failover, because it has only a replica" if row["replicas"] else ""
+    return f"yes, with a grace period of {row['grace_period_s']} s{limit}"
 
 
 def _describe_replica(replica: ReplicaRow) -> str:

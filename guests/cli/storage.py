@@ -71,7 +71,9 @@ async def rename(ui: Terminal, session: Session, old: str, new: str) -> None:
 
 def _require_host(ui: Terminal) -> None:
     if ui.socket() != DEFAULT_SOCKET:
-        raise UsageError("this command changes this host, which is not the selected node", "a lab allows all storages")
+        raise UsageError(
+            "this command works only for the node on this host", "a lab needs none: it allows all storages"
+        )
 
 
 def _print_change(ui: Terminal, result: storage.LocationChanged, outcome: str) -> None:

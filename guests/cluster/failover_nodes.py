@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from clusterd.client import AsyncClient
 from clusterd.paths import REPLICATION_JOBS
+from clusterd.text import is_asleep
 from guests.cluster import tree
 from guests.cluster.overview import read_reports
 from guests.cluster.reports import Report
@@ -22,13 +23,13 @@ class Candidates(NamedTuple):
     """The state of the nodes to which guests might fail over.
 
     reports:       node name -> report, for each node on which clusterd-guests is running.
-    unavailable:   the nodes that are offline, in maintenance or asleep.
+    unavailable:   node name -> the reason, for the nodes that are offline, in maintenance or asleep.
     silent:        the nodes that are online, but publish no report.
     replica_nodes: VMID -> the nodes to which its local disks are replicated.
     """
 
     reports: dict[str, Report]
-    unavailable: set[str]
+    unavailable: dict[str, str]
     silent: set[str]
     replica_nodes: dict[int, set[str]]
 
@@ -46,7 +47,7 @@ class Candidates(NamedTuple):
 
     def _find_obstacle(self, name: str, vmid: int) -> str:
         if name in self.unavailable:
-            return "it is offline, in maintenance or asleep"
+            return self.unavailable[name]
         report = self.reports.get(name)
         if report is None:
             return "clusterd-guests is not running"
@@ -57,7 +58,6 @@ async def read_candidates(cluster: AsyncClient) -> Candidates:
     """Read the present state of all nodes. Needs no quorum."""
     nodes = (await cluster.nodes())["nodes"]
     reports = await read_reports(cluster)
-    offline = {node["name"] for node in nodes if not node["online"]}
     silent = {node["name"] for node in nodes if node["online"] and node["name"] not in reports}
 
     replica_nodes: dict[int, set[str]] = {}
@@ -66,7 +66,11 @@ async def read_candidates(cluster: AsyncClient) -> Candidates:
         replica_nodes.setdefault(job.vmid, set()).add(job.target)
 
     closed = await tree.read_closed(cluster)
-    return Candidates(reports, offline | closed, silent, replica_nodes)
+    unavailable = {node["name"]: "that node is offline" for node in nodes if not node["online"]}
+    for node in nodes:
+        if node["name"] in closed:
+            unavailable[node["name"]] = f"that node is {'asleep' if is_asleep(node) else 'in maintenance'}"
+    return Candidates(reports, unavailable, silent, replica_nodes)
 
 
 def find_cached_disks(machine: Machine, volumes: Mapping[str, Volume]) -> list[str]:

@@ -9,7 +9,7 @@ from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
 MAX_HA_PAUSE = 86400  # seconds
-OTHER_FENCING = "Pacemaker, DLM and sbd are not affected: they still fence and restart"
+OTHER_FENCING = "If you use Pacemaker, DLM or sbd, they are not paused and still fence nodes"
 
 
 class HaPause(NamedTuple):

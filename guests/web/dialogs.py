@@ -127,7 +127,7 @@ def _recover(row: GuestRow, overview: Overview) -> Dialog:
 
 def _add_to_ha(row: GuestRow, _: Overview) -> Dialog:
     text = "If the VM's node fails, another node restarts the VM. This needs shared storage."
-    facts = ["The VM is stopped if its node has no quorum for the grace period."]
+    facts = ["If its node has no quorum for the grace period, the VM is powered off."]
     if row["replicas"]:
         facts.insert(0, "This VM has only a replica on other nodes, so it is not restarted automatically. Use Recover.")
     grace_period = Field(
@@ -200,7 +200,10 @@ async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
 async def _pause(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     text = "This affects the whole cluster. HA guests keep running without quorum, and none is restarted automatically."
     length = Field("--for", "Duration", "Such as 30m or 2h; at most 1d.", value="30m", required=True)
-    facts = ("If a node fails during the pause, its guests stay down until the pause is over.", f"{OTHER_FENCING}.")
+    facts = (
+        "If a node fails during the pause, its guests stay down until after the planned end of the pause.",
+        f"{OTHER_FENCING}.",
+    )
     return Dialog("ha pause", "Pause HA", text, (length,), "Pause HA", "/guests", previews=False, facts=facts)
 
 

@@ -144,11 +144,11 @@ async def _check_conditions(host: Host, activity: Activity, guest: Guest) -> _Fa
     if obstacles:
         raise Conflict(f"VM {guest.vmid} cannot be added to HA: {'; '.join(obstacles)}", "nothing was changed")
 
-    await activity.step(f"{status['quorum']['votes']['total']} votes are present, and no minority can be quorate")
+    await activity.step(f"{status['quorum']['votes']['total']} votes are present, and only a majority can have quorum")
     if local_disks:
         await activity.step("the VM's local disks are replicated")
     else:
-        await activity.step("the VM's disks are shared and bypass the hosts' caches")
+        await activity.step("the VM's disks are on shared storage, with cache=none")
     if host.paths.in_lab:
         await activity.warn("a lab has no watchdogs: a node that hangs would not be reset")
     else:

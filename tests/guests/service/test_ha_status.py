@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.paths import MAINTENANCE_WINDOW, maintenance_path, rule_path
+from clusterd.paths import MAINTENANCE_WINDOW, hold_path, maintenance_path, rule_path
 from guests.admin import evacuation, ha
 from guests.admin.ha_status import read_ha_status
 from guests.admin.session import Session
@@ -46,6 +46,8 @@ CASES: dict[str, tuple[Callable[[Rack], object], str, list[str]]] = {
     "no memory": (lack_memory, "none", []),
     "last votes": (lambda rack: rack.cut(rack.n3), "none", []),
     "stopped": (lambda rack: rack.n1.call(power.stop), "manual", ["n2", "n3"]),
+    "unneeded replication job": (lambda rack: rack.add_job("n2"), "manual", ["n2", "n3"]),
+    "on hold": (lambda rack: rack.put(hold_path(100), "held"), "manual", ["n2", "n3"]),
     "paused": (lambda rack: rack.put(MAINTENANCE_WINDOW, HaPause(600, 1000).text), "paused", ["n2", "n3"]),
 }
 
@@ -69,6 +71,15 @@ def test_the_prediction_comes_true(rack: Rack, case: str) -> None:
     assert set(restarted) <= set(nodes)
 
 
+def test_a_pending_failover_is_explained(rack: Rack) -> None:
+    rack.start_ha_guest()
+    for node in rack.nodes:
+        node.run(node.host.publish())
+    rack.cut(rack.n1)
+    (row,) = rack.n2.run(read_ha_status(rack.n2.daemon))["guests"]
+    assert row["failover"] == "automatic" and "n1" in row["reason"]
+
+
 def test_a_replica_allows_only_a_manual_failover(rack: Rack) -> None:
     rack.add_guest(storage="local")
     rack.set_mark(10, node=1)
@@ -81,10 +92,11 @@ def test_a_replica_allows_only_a_manual_failover(rack: Rack) -> None:
     assert (row["failover"], row["failover_nodes"], list(row["cannot_run_on"])) == ("manual", ["n2"], ["n3"])
 
 
-@pytest.mark.parametrize("storage", ["local", "shared"])
-def test_ha_add_warns_of_a_replica_before_it_acts(rack: Rack, storage: str) -> None:
+@pytest.mark.parametrize(("storage", "has_job"), [("local", True), ("shared", True), ("shared", False)])
+def test_ha_add_warns_of_a_replica_before_it_acts(rack: Rack, storage: str, has_job: bool) -> None:
     rack.add_guest(storage=storage)
-    rack.add_job("n2")
+    if has_job:
+        rack.add_job("n2")
     report = evacuation._Steps()
     session = Session(rack.n3.daemon, report)
     session._exchange = rack.n3.host.exchange
@@ -94,5 +106,5 @@ def test_ha_add_warns_of_a_replica_before_it_acts(rack: Rack, storage: str) -> N
     result = rack.n3.run(ha.add_to_ha(session, rack.n3.run(session.read_guest(100)), 10, dry_run=False))
 
     assert rack.mark() is not None
-    assert result["automatic"] == (storage == "shared")
-    assert len(earlier_warnings) == (storage == "local")
+    assert result["automatic"] == (not has_job)
+    assert len(earlier_warnings) == has_job
