@@ -19,6 +19,7 @@ from guests.service.transfer.connections import CONNECTION_TIMEOUT, TLS
 from guests.service.transfer.disk_transfer import Sender
 
 FIRST_PAUSE = 0.1
+"""Seconds for which the guest may be paused at first."""
 STEP = 2.0
 """Seconds after which the allowed pause is doubled."""
 _UNLIMITED = 1 << 40  # bytes per second
@@ -26,7 +27,11 @@ _ENDED = ("none", "completed", "failed", "cancelled")
 
 
 async def configure(instance: Instance, capability: str, *, secure: bool) -> None:
-    """Set QEMU's migration capabilities and TLS parameters, on either the source or the target."""
+    """Set QEMU's migration capabilities and TLS parameters, on either the source or the target.
+
+    capability: `pause-before-switchover` on the source, `late-block-activate` on the target.
+    secure:     True to encrypt the memory.
+    """
     wanted = {"events", capability}
     names = ("events", "pause-before-switchover", "late-block-activate")
     capabilities = [{"capability": name, "state": name in wanted} for name in names]
@@ -42,28 +47,46 @@ async def send_until_paused(sender: Sender, max_pause: float, limit: int) -> Non
     max_pause: the longest allowed pause, in seconds.
     limit:     KiB per second, or 0 for no limit.
     """
-    instance, loop = sender.instance, asyncio.get_running_loop()
+    instance = sender.instance
+    loop = asyncio.get_running_loop()
     pause = min(FIRST_PAUSE, max_pause)
-    bandwidth = {"max-bandwidth": limit << 10 or _UNLIMITED}
-    await instance.execute("migrate-set-parameters", {**bandwidth, "downtime-limit": round(pause * 1000)})
+    bandwidth = (limit << 10) or _UNLIMITED
+    parameters = {"max-bandwidth": bandwidth, "downtime-limit": round(pause * 1000)}
+    await instance.execute("migrate-set-parameters", parameters)
     await instance.execute("migrate", {"uri": "fd:memory"})
-    rounds, since = 1, loop.time()  # when the pause was last changed; the first round copies everything
-    while (state := await _read_progress(sender, CONNECTION_TIMEOUT + max_pause))["status"] != "pre-switchover":
+
+    pause_set_in_round = 1
+    pause_set_at = loop.time()
+    while True:
+        state = await _read_progress(sender, CONNECTION_TIMEOUT + max_pause)
+        if state["status"] == "pre-switchover":
+            return
         sender.check()
         if state["status"] in _ENDED:
             raise Failed(f"copying the memory failed: {state.get('error-desc', 'the connection was lost')}")
+
         if ram := state.get("ram"):
-            if ram["dirty-sync-count"] <= 1:
-                since = loop.time()
-            elif ram["dirty-sync-count"] > rounds and loop.time() > since + STEP:
-                if pause >= max_pause:
-                    text = f"the VM changes its memory too fast for a pause of {max_pause:g} s"
-                    raise Failed(text, "allow a longer pause with --max-pause, or use a faster network")
-                pause, rounds, since = min(2 * pause, max_pause), ram["dirty-sync-count"], loop.time()
+            current_round = ram["dirty-sync-count"]
+            if current_round <= 1:
+                # The first round copies all memory, so its duration says nothing about the pause that is needed.
+                pause_set_at = loop.time()
+            elif current_round > pause_set_in_round and loop.time() > pause_set_at + STEP:
+                pause = _double_pause(pause, max_pause)
+                pause_set_in_round = current_round
+                pause_set_at = loop.time()
                 await instance.execute("migrate-set-parameters", {"downtime-limit": round(pause * 1000)})
+
             left = f"{format_size(ram['remaining'])} of {format_size(ram['total'])} left"
-            await sender.activity.progress(f"memory: {left}, round {ram['dirty-sync-count']}, pause up to {pause:g} s")
+            await sender.activity.progress(f"memory: {left}, round {current_round}, pause up to {pause:g} s")
         await instance.wait_change()
+
+
+def _double_pause(pause: float, max_pause: float) -> float:
+    """Return the next longer pause, in seconds. Raises Failed if `pause` is already the longest allowed."""
+    if pause >= max_pause:
+        text = f"the VM changes its memory too fast for a pause of {max_pause:g} s"
+        raise Failed(text, "allow a longer pause with --max-pause, or use a faster network")
+    return min(2 * pause, max_pause)
 
 
 async def wait_until_ended(instance: Instance) -> str:
@@ -75,11 +98,10 @@ async def wait_until_ended(instance: Instance) -> str:
     while True:
         status = (await _read_state(instance))["status"]
         if status in _ENDED and await instance.read_status() != "finish-migrate":
-            break
+            return str(status)
         if time.monotonic() > deadline:
             raise QemuGone(f"QEMU has not finished its migration within {TIMEOUT:g} s")
         await instance.wait_change(0.01)
-    return str(status)
 
 
 async def cancel(instance: Instance) -> None:
@@ -88,7 +110,8 @@ async def cancel(instance: Instance) -> None:
     QEMU resumes the guest after a cancellation. Cancelling during the final pages could therefore leave the guest
     running on both nodes.
     """
-    if (await _read_state(instance))["status"] in ("setup", "active", "pre-switchover"):
+    state = await _read_state(instance)
+    if state["status"] in ("setup", "active", "pre-switchover"):
         await instance.execute("migrate_cancel")
     await wait_until_ended(instance)
 
@@ -104,4 +127,6 @@ async def _read_progress(sender: Sender, timeout: float) -> dict[str, Any]:
 
 
 async def _read_state(instance: Instance) -> dict[str, Any]:
-    return {"status": "none", **await instance.execute("query-migrate")}
+    """Return QEMU's answer to `query-migrate`. The status is `none` if no migration has been started."""
+    state = await instance.execute("query-migrate")
+    return {"status": "none", **state}

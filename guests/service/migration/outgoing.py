@@ -53,14 +53,18 @@ if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
 _CLEANUP_TIMEOUT = 60.0  # seconds for the target to clean up
+_PROGRESS_INTERVAL = 1.0  # seconds between two progress messages while the target prepares
 
 
 @dataclass(frozen=True, slots=True)
 class MigrationOptions:
     """The options of one migration. None selects the setting in datacenter.cfg.
 
-    online:    allow moving a running guest.
+    online:    allow the live migration of a running guest.
     max_pause: seconds for which the guest may be paused.
+    dry_run:   only run the checks of both nodes.
+    network:   the network for the transfer, in CIDR notation.
+    secure:    encrypt the memory. Disks are always encrypted.
     limit:     KiB per second; 0 for no limit.
     """
 
@@ -79,7 +83,9 @@ class _Plan:
     guest:      the guest. If it is running, `text` is the configuration that it was started with, so that the
                 target builds the same machine.
     local:      disk key -> volume, for the volumes to copy.
-    generation: if a replication job keeps the old disks on this node as a copy, that copy's version id; otherwise "".
+    identities: disk key -> volume ID (`Volumes.identify`), for the same volumes.
+    address:    this node's address in the migration network.
+    generation: if the old disks stay on this node as a replica, that replica's generation; otherwise "".
     """
 
     guest: Guest
@@ -94,14 +100,10 @@ class _Plan:
 
 
 async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: MigrationOptions) -> Answer:
-    """Move a guest to another node. After any error except OutcomeUnknown, the guest is still on this node."""
+    """Migrate a guest to another node. After any error except OutcomeUnknown, the guest is still on this node."""
     if wishes.dry_run:
-        plan = await _plan(host, vmid, node, wishes)
-        offer = Offer(plan.guest, plan.route, plan.address, dict.fromkeys(plan.local, 0), b"", plan.identities)
-        processor = await _read_hardware(host.running(vmid))
-        answer = await host.exchange.ask(plan.target, "check-arrival", offer=asdict(offer), processor=processor)
-        _require_level(plan, host.running(vmid), answer)
-        return _describe(plan, processor is not None, answer["address"], None)
+        return await _dry_run(host, vmid, node, wishes)
+
     async with host.occupy(vmid, f"it is migrating to {node}", caller, state="moving", peer=node) as activity:
         plan = await _plan(host, vmid, node, wishes)
         try:
@@ -111,71 +113,134 @@ async def migrate(host: Host, caller: Caller, vmid: int, node: str, wishes: Migr
             raise
 
 
-async def _plan(host: Host, vmid: int, node: str, wishes: MigrationOptions) -> _Plan:
-    guest, instance = await host.require_own(vmid), host.running(vmid)
-    me, target = await tree.require_node(host.cluster), await tree.require_node(host.cluster, node)
+async def _dry_run(host: Host, vmid: int, node: str, options: MigrationOptions) -> Answer:
+    """Run the checks of both nodes, and describe the migration without starting it."""
+    plan = await _plan(host, vmid, node, options)
+    sizes = dict.fromkeys(plan.local, 0)  # the target checks only the keys
+    offer = Offer(plan.guest, plan.route, plan.address, sizes, key=b"", identities=plan.identities)
+    hardware = await _read_hardware(host.running(vmid))
+
+    answer = await host.exchange.ask(plan.target, "check-arrival", offer=asdict(offer), processor=hardware)
+    _require_level(plan, host.running(vmid), answer)
+    return _describe(plan, online=hardware is not None, address=answer["address"], pause=None)
+
+
+async def _plan(host: Host, vmid: int, node: str, options: MigrationOptions) -> _Plan:
+    """Run the source node's checks, and decide what is sent and how. Raises ClientError if a check fails."""
+    guest = await host.require_own(vmid)
+    instance = host.running(vmid)
+    this_node = await tree.require_node(host.cluster)
+    target = await tree.require_node(host.cluster, node)
+
     if target["local"]:
         raise Conflict(f"VM {vmid} is already on {node}")
     require_majority(await host.cluster.status(), "a migration")
     await tree.require_target(host.cluster, node)
     await tree.require_allowed(host.cluster, vmid, target)
-    if instance is not None and not wishes.online:
-        raise UsageError(f"VM {vmid} is running", "add --online, or shut it down first")
-    if instance is not None and (instance.process.is_paused() or await instance.read_status() != "running"):
-        raise Conflict(f"VM {vmid} is paused", "start or stop it first")
-    if instance is not None and not wishes.dry_run and not await asyncio.to_thread(quiescing.release, instance.folder):
-        raise Conflict(f"VM {vmid} may still be frozen for a backup or replication", "run `clusterctl status`")
-    if instance is not None and instance.has_lost_tpm():  # QEMU would hang, with the guest paused
-        raise Conflict(f"VM {vmid} has lost its TPM", f"first run `clusterctl guest shutdown {vmid}`")
-    storages, files = await host.read_storages(), await tree.read_files(host.cluster, [DATACENTER, REPLICATION_JOBS])
+    if instance is not None:
+        await _check_running_guest(vmid, instance, options)
+
+    storages = await host.read_storages()
+    files = await tree.read_files(host.cluster, [DATACENTER, REPLICATION_JOBS])
     machine, local = await read_local_disks(host, guest, storages)
     await _check_nothing_is_left_behind(host, guest, storages, local)
     await require_no_clones(host, guest, "moved", only_local=True)
-    route = read_route(files[DATACENTER].text)
+
+    route = _override_route(read_route(files[DATACENTER].text), options)
+    keeps_replica = await _should_keep_replica(host, vmid, node, local, files[REPLICATION_JOBS].text)
+    address = await connections.own_address(host, this_node, route.network)
+    if instance is not None:
+        guest = guest._replace(text=instance.text)
+    identities = {key: await asyncio.to_thread(host.volumes.identify, volume) for key, volume in local.items()}
+    generation = new_generation() if keeps_replica else ""
+    return _Plan(guest, machine, local, identities, storages, target, route, address, generation)
+
+
+async def _check_running_guest(vmid: int, instance: Instance, options: MigrationOptions) -> None:
+    """Raise ClientError unless a live migration can start. Except in a dry run, also end any leftover freeze."""
+    if not options.online:
+        raise UsageError(f"VM {vmid} is running", "add --online, or shut it down first")
+    if instance.process.is_paused() or await instance.read_status() != "running":
+        raise Conflict(f"VM {vmid} is paused", "start or stop it first")
+    if not options.dry_run:
+        is_released = await asyncio.to_thread(quiescing.release, instance.folder)
+        if not is_released:
+            raise Conflict(f"VM {vmid} may still be frozen for a backup or replication", "run `clusterctl status`")
+    if instance.has_lost_tpm():  # QEMU would hang, with the guest paused
+        raise Conflict(f"VM {vmid} has lost its TPM", f"first run `clusterctl guest shutdown {vmid}`")
+
+
+def _override_route(default: Route, options: MigrationOptions) -> Route:
+    """Apply a migration's options to the route from datacenter.cfg. Raises UsageError for an invalid network."""
     try:
-        route = Route(
-            route.network if wishes.network is None else parse_network(wishes.network),
-            route.secure if wishes.secure is None else wishes.secure,
-            route.limit if wishes.limit is None else wishes.limit,
-        )
+        network = default.network if options.network is None else parse_network(options.network)
     except ValueError as error:
         raise UsageError(f"invalid network: {error}") from None
-    turns = local and any(
-        (job.vmid, job.target) == (vmid, node) for job in jobs.read_jobs(files[REPLICATION_JOBS].text)
-    )
-    for volume in local.values() if turns else ():  # a copy must not depend on a template
-        turns = turns and not await asyncio.to_thread(host.volumes.is_linked, volume)
-    address = await connections.own_address(host, me, route.network)
-    guest = guest._replace(text=instance.text) if instance else guest
-    identities = {key: await asyncio.to_thread(host.volumes.identify, volume) for key, volume in local.items()}
-    return _Plan(guest, machine, local, identities, storages, target, route, address, new_generation() if turns else "")
+    secure = default.secure if options.secure is None else options.secure
+    limit = default.limit if options.limit is None else options.limit
+    return Route(network, secure, limit)
+
+
+async def _should_keep_replica(host: Host, vmid: int, node: str, local: Mapping[str, Volume], jobs_text: str) -> bool:
+    """Return True if the old disks stay on this node as a replica after a migration to `node`.
+
+    A replication job to `node` is reversed by the migration, so this node becomes the job's target.
+    """
+    if not local:
+        return False
+    if not any(job.vmid == vmid and job.target == node for job in jobs.read_jobs(jobs_text)):
+        return False
+    for volume in local.values():
+        if await asyncio.to_thread(host.volumes.is_linked, volume):
+            return False  # a replica must not depend on a template
+    return True
 
 
 async def read_local_disks(host: Host, guest: Guest, storages: Storages) -> tuple[Machine, dict[str, Volume]]:
-    """Return a guest's current hardware and its local volumes. Raises ClientError if the volumes cannot be copied."""
+    """Return a guest's current hardware, and disk key -> volume for its local disks.
+
+    Raises ClientError if the volumes cannot be copied.
+    """
     machine = parse_machine(guest.vmid, guest.text)
     local = storages.local_volumes(machine.disks)
-    if (instance := host.running(guest.vmid)) is not None:
-        listed = {disk.key: disk.volume.partition(":") for disk in machine.disks}
+
+    # A running guest still has the hardware that it was started with.
+    instance = host.running(guest.vmid)
+    if instance is not None:
+        configured = machine
         machine = parse_machine(guest.vmid, instance.text)
-        for disk in machine.disks:  # after `storage rename`, the old name may mean another storage
-            storage, _, name = listed.get(disk.key, ("", "", ""))
-            if name == disk.volume.partition(":")[2] and storage != disk.volume.partition(":")[0]:
-                raise Conflict(
-                    f"the storage of {disk.key} has changed since the VM was started",
-                    "shut the VM down and start it again",
-                )
+        _require_same_storages(configured, machine)
         if storages.local_volumes(machine.disks) != local:
             raise Conflict(
                 f"the local disks in {guest.vmid}.conf have changed since the VM was started",
                 "shut the VM down and start it again",
             )
-    for disk in (disk for disk in machine.disks if disk.key in local):
-        if local[disk.key].owner != guest.vmid or disk.read_only:
-            text = f"{disk.key}: the local volume {local[disk.key]} is read-only or belongs to another guest"
+
+    for disk in machine.disks:
+        if disk.key not in local:
+            continue
+        volume = local[disk.key]
+        if volume.owner != guest.vmid or disk.read_only:
+            text = f"{disk.key}: the local volume {volume} is read-only or belongs to another guest"
             eject = f"run `clusterctl guest eject {guest.vmid} {disk.key}`, or " if disk.cdrom else ""
             raise ConfigRefused(text, f"{eject}move the volume to shared storage")
     return machine, local
+
+
+def _require_same_storages(configured: Machine, running: Machine) -> None:
+    """Raise Conflict if a volume's storage had another name when the guest was started.
+
+    After `storage rename`, the old name may mean another storage.
+    """
+    configured_volumes = {disk.key: disk.volume for disk in configured.disks}
+    for disk in running.disks:
+        old_storage, _, old_name = disk.volume.partition(":")
+        new_storage, _, new_name = configured_volumes.get(disk.key, "").partition(":")
+        if new_name == old_name and new_storage != old_storage:
+            raise Conflict(
+                f"the storage of {disk.key} has changed since the VM was started",
+                "shut the VM down and start it again",
+            )
 
 
 async def _check_nothing_is_left_behind(
@@ -186,6 +251,7 @@ async def _check_nothing_is_left_behind(
         if key.startswith("unused") and not storages.find(name.partition(":")[0]).shared:
             hint = f"attach it, or destroy it with `clusterctl guest set {guest.vmid} --delete {key}`"
             raise ConfigRefused(f"{key}: the local volume {name} would stay behind", hint)
+
     for key, volume in local.items():
         if await asyncio.to_thread(host.volumes.has_snapshots, volume) or snapshot_names(guest.text):
             raise ConfigRefused(f"{key}: the snapshots of the local volume {volume} would be lost", "remove them first")
@@ -193,10 +259,11 @@ async def _check_nothing_is_left_behind(
 
 @asynccontextmanager
 async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) -> AsyncIterator[Instance]:
-    """Yield the guest's QEMU process. If the guest is off, yield a temporary one that only opens the local disks."""
+    """Yield the guest's QEMU process. If the guest is stopped, yield a temporary QEMU with only the local disks."""
     if (instance := host.running(machine.vmid)) is not None:
         yield instance
         return
+
     disks = [disk for disk in machine.disks if disk.key in local]
     images = {disk.key: partial(host.volumes.open, local[disk.key], direct=disk.direct) for disk in disks}
     instance = await host.launcher.launch_disks(machine.vmid, images)
@@ -207,6 +274,7 @@ async def open_disks(host: Host, machine: Machine, local: Mapping[str, Volume]) 
 
 
 async def _read_hardware(instance: Instance | None) -> dict[str, object] | None:
+    """Return a running guest's HostHardware as a dict for the target node, or None for a stopped guest."""
     if instance is None:
         return None
     chipset = await instance.execute("qom-get", {"path": "/machine", "property": "type"})
@@ -215,13 +283,19 @@ async def _read_hardware(instance: Instance | None) -> dict[str, object] | None:
 
 def _require_level(plan: _Plan, instance: Instance | None, answer: Mapping[str, Any]) -> None:
     """Raise Conflict if the target would build other hardware for a running guest."""
-    node, level = plan.target["name"], answer["level"]
-    if instance is not None and level < instance.level:
+    node = plan.target["name"]
+    target_level = answer["level"]
+    if instance is not None and target_level < instance.level:
         hint = f"update {node} first, or shut the VM down"
         raise Conflict(f"{node} has an older version of clusterd, which lacks the VM's hardware", hint)
 
 
-def _describe(plan: _Plan, online: bool, address: str, pause: float | None) -> Answer:
+def _describe(plan: _Plan, *, online: bool, address: str, pause: float | None) -> Answer:
+    """Return the answer of `migrate`.
+
+    address: the target's address in the migration network.
+    pause:   seconds for which the guest was paused, if that is known.
+    """
     return {
         "from": plan.guest.node,
         "node": plan.target["name"],
@@ -237,56 +311,73 @@ class _OutgoingMigration:
     """Migrates one guest to another node, after the source node's checks have passed."""
 
     def __init__(self, host: Host, activity: Activity, plan: _Plan, max_pause: float) -> None:
-        self._host, self._activity, self._plan, self._max_pause = host, activity, plan, max_pause
-        self._guest = host.running(plan.guest.vmid)
-        self._key = os.urandom(KEY_BYTES)
-        self._sizes: dict[str, int] = {}
-        self._address = ""
+        self._host = host
+        self._activity = activity
+        self._plan = plan
+        self._max_pause = max_pause
+        self._running = host.running(plan.guest.vmid)  # the guest's QEMU; None if the guest is stopped
+        self._target_name = plan.target["name"]
+        self._target_address = ""
+        self._tls_key = os.urandom(KEY_BYTES)
+        self._sizes: dict[str, int] = {}  # disk key -> bytes
+        self._pause: float | None = None  # seconds for which the guest was paused
         self._released = False  # the target may have all data
-        self._pause: float | None = None
         self._confirmed = False  # the target has confirmed that it owns the guest
 
     async def run(self) -> Answer:
-        host, activity, plan = self._host, self._activity, self._plan
-        failure: ClientError | OSError = Failed(f"{plan.target['name']} did not take over the VM")
+        """Transfer the guest, settle which node owns it, and then resume it here or clean up."""
+        plan = self._plan
+        online = self._running is not None
+        failure: ClientError | OSError = Failed(f"{self._target_name} did not take over the VM")
         try:
-            if self._guest is None and not plan.local:
+            if not online and not plan.local:
                 await self._transfer(None, [])
             else:
-                with connections.reserve(plan.address, len(plan.local) + (self._guest is not None)) as reserved:
-                    async with open_disks(host, plan.machine, plan.local) as instance:
+                socket_count = len(plan.local) + (1 if online else 0)  # one for each disk, and one for the memory
+                with connections.reserve(plan.address, socket_count) as reserved:
+                    async with open_disks(self._host, plan.machine, plan.local) as instance:
                         await self._transfer(instance, reserved)
         except (ClientError, OSError) as error:
             failure = error
-        if not self._confirmed and (not self._released or await tree.void(host.cluster, plan.guest, activity.on_doubt)):
+
+        # An error does not mean that the guest stays: the target may have become its owner all the same.
+        if await self._settle_ownership():
             raise await self._keep(as_client_error(failure))
-        if self._guest is not None:
-            await self._guest.kill()
+
+        if self._running is not None:
+            await self._running.kill()
         await self._leave()
-        return _describe(plan, self._guest is not None, self._address, self._pause)
+        return _describe(plan, online=online, address=self._target_address, pause=self._pause)
+
+    async def _settle_ownership(self) -> bool:
+        """Return True if this node still owns the guest. The target can then no longer become the owner."""
+        if self._confirmed:
+            return False
+        if not self._released:
+            return True
+        return await tree.void(self._host.cluster, self._plan.guest, self._activity.on_doubt)
 
     async def _transfer(self, instance: Instance | None, reserved: list[socket.socket]) -> None:
         """Copy the guest to the target node, and wait until the target confirms that it owns the guest.
 
         instance: the QEMU process to copy from, or None if there is nothing to copy.
         """
-        plan, ports = self._plan, connections.ports_of(reserved)
+        plan = self._plan
+        ports = connections.ports_of(reserved)
         self._sizes = read_sizes(instance, plan.local) if instance else {}
-        known: list[str] = []
-        if instance is not None and plan.local:
-            if self._guest is None:
-                await track_unchanged(self._host, instance, plan.guest.vmid, plan.local, plan.target["id"])
-            known = list(await read_changes(instance, plan.local, plan.target["id"]))
-        offer = asdict(
-            Offer(plan.guest, plan.route, plan.address, self._sizes, self._key, plan.identities, ports, known)
-        )
-        processor, call = await _read_hardware(self._guest), self._host.exchange.call
-        async with call(plan.target, "arrive", offer=offer, processor=processor, generation=plan.generation) as target:
+        known = await self._read_known_generations(instance)
+        offer = Offer(plan.guest, plan.route, plan.address, self._sizes, self._tls_key, plan.identities, ports, known)
+        hardware = await _read_hardware(self._running)
+
+        async with self._host.exchange.call(
+            plan.target, "arrive", offer=asdict(offer), processor=hardware, generation=plan.generation
+        ) as target:
             ready = await self._wait_until_ready(target)
             if instance is None:
                 await self._release_disks(target)
                 await self._wait_for_confirmation(target)
                 return
+
             sender = Sender(instance, self._activity, target, reserved, plan.route.limit)
             try:
                 await self._copy(sender, target, ready)
@@ -294,48 +385,82 @@ class _OutgoingMigration:
             finally:
                 sender.disconnect()
 
+    async def _read_known_generations(self, instance: Instance | None) -> list[str]:
+        """Return the generations of the target's replica since which this node has tracked the changed blocks."""
+        plan = self._plan
+        if instance is None or not plan.local:
+            return []
+        if self._running is None:
+            await track_unchanged(self._host, instance, plan.guest.vmid, plan.local, plan.target["id"])
+        return list(await read_changes(instance, plan.local, plan.target["id"]))
+
     async def _wait_until_ready(self, target: Call) -> dict[str, Any]:
+        """Wait for the target's `ready` message, and return it."""
         ready = None
         while ready is None:
-            await self._activity.progress(f"{self._plan.target['name']} is preparing the disks")
+            await self._activity.progress(f"{self._target_name} is preparing the disks")
             with suppress(TimeoutError):
-                ready = await asyncio.wait_for(self._activity.wait_for(target, "ready"), 1.0)
-        _require_level(self._plan, self._guest, ready)
-        self._address = ready["address"]
+                ready = await asyncio.wait_for(self._activity.wait_for(target, "ready"), _PROGRESS_INTERVAL)
+
+        _require_level(self._plan, self._running, ready)
+        self._target_address = ready["address"]
         for warning in ready["warnings"]:
-            await self._activity.warn(f"{self._plan.target['name']}: {warning}")
+            await self._activity.warn(f"{self._target_name}: {warning}")
         return ready
 
     async def _copy(self, sender: Sender, target: Call, ready: dict[str, Any]) -> None:
-        plan, activity = self._plan, self._activity
-        await activity.step(f"{plan.target['name']} is ready to receive at {self._address}")
-        await connections.install_key(sender.instance, self._key, "client")
-        if self._guest is not None:
-            await sender.pass_connection("memory", self._address, ready["memory"], self._key)
-        rest = bitmap_name(plan.target["id"], ready["base"]) if ready["base"] else ""
+        """Send the disks, and then the memory of a running guest. Afterwards, the target may become the owner."""
+        plan = self._plan
+        await self._activity.step(f"{self._target_name} is ready to receive at {self._target_address}")
+        await connections.install_key(sender.instance, self._tls_key, "client")
+        if self._running is not None:
+            await sender.pass_connection("memory", self._target_address, ready["memory"], self._tls_key)
+
+        # If the target has filled its volumes from a replica, this bitmap marks the blocks that it still lacks.
+        bitmap = bitmap_name(plan.target["id"], ready["base"]) if ready["base"] else ""
         if plan.local:
-            await sender.attach(plan.local, self._address, ready["disks"])
-            if not rest:
-                await sender.mirror({key: key for key in plan.local})
-            elif self._guest is not None:
-                rest = await incremental.mirror_changes(self._host, sender, plan.local, rest)
-            else:
-                await incremental.send_rest(sender, plan.local, rest)
-                await sender.mirror({key: key for key in plan.local.keys() - tracked_keys(plan.local)})
-            what = f"{'the changed blocks of ' if rest else ''}{', '.join(plan.local)}"
-            await activity.step(f"copied {what}: {format_size(sender.count_sent())}, encrypted")
-        if self._guest is None:
+            await sender.attach(plan.local, self._target_address, ready["disks"])
+            bitmap = await self._mirror_disks(sender, bitmap)
+
+        if self._running is None:
             await sender.finish_mirrors()
             await self._release_disks(target)
             return
-        await memory_transfer.configure(self._guest, "pause-before-switchover", secure=plan.route.secure)
+
+        await memory_transfer.configure(self._running, "pause-before-switchover", secure=plan.route.secure)
         await memory_transfer.send_until_paused(sender, self._max_pause, plan.route.limit)
-        await sender.finish_mirrors(timeout := CONNECTION_TIMEOUT + self._max_pause)
-        if rest:
-            await asyncio.wait_for(incremental.send_rest(sender, plan.local, rest), timeout)
-        await self._release_memory(self._guest)
+
+        # The guest is paused now. The disks must be complete before the last memory lets the target resume it.
+        timeout = CONNECTION_TIMEOUT + self._max_pause
+        await sender.finish_mirrors(timeout)
+        if bitmap:
+            await asyncio.wait_for(incremental.send_rest(sender, plan.local, bitmap), timeout)
+        await self._release_memory(self._running)
+
+    async def _mirror_disks(self, sender: Sender, bitmap: str) -> str:
+        """Copy the local disks to the target, and leave the mirror jobs running.
+
+        bitmap: the dirty bitmap of the blocks that the target lacks, or "" to copy the whole disks.
+
+        For a running guest, return the bitmap of the blocks to send during its pause, or "" if there are none.
+        """
+        local = self._plan.local
+        if not bitmap:
+            await sender.mirror({key: key for key in local})
+        elif self._running is not None:
+            bitmap = await incremental.mirror_changes(self._host, sender, local, bitmap)
+        else:
+            await incremental.send_rest(sender, local, bitmap)
+            untracked = local.keys() - tracked_keys(local)
+            await sender.mirror({key: key for key in untracked})
+
+        disks = ", ".join(local)
+        what = f"the changed blocks of {disks}" if bitmap else disks
+        await self._activity.step(f"copied {what}: {format_size(sender.count_sent())}, encrypted")
+        return bitmap
 
     async def _release_disks(self, target: Call) -> None:
+        """Tell the target that it has all data of a stopped guest."""
         self._activity.check()
         self._released = True
         await target.send("complete")
@@ -348,66 +473,77 @@ class _OutgoingMigration:
         self._released = True
         with suppress(QemuGone):
             await instance.execute("migrate-continue", {"state": "pre-switchover"})
-            if await memory_transfer.wait_until_ended(instance) != "completed":
+            status = await memory_transfer.wait_until_ended(instance)
+            if status != "completed":
                 raise Failed("copying the last part of the memory failed")
 
     async def _wait_for_confirmation(self, target: Call) -> None:
+        """Wait until the target reports that it owns the guest, and then that it has cleaned up."""
         try:
             await asyncio.wait_for(target.expect("running"), CONNECTION_TIMEOUT)
-            if self._guest is not None:
-                self._pause = round(asyncio.get_running_loop().time() - self._guest.stopped_at, 3)
+            if self._running is not None:
+                now = asyncio.get_running_loop().time()
+                self._pause = round(now - self._running.stopped_at, 3)
         except TimeoutError:
-            if await tree.void(self._host.cluster, self._plan.guest, self._activity.on_doubt):
-                raise Failed(
-                    f"{self._plan.target['name']} has not taken over the VM within {CONNECTION_TIMEOUT:g} s"
-                ) from None
+            # Try to keep the guest. If the target owns it already, the target is only slow, so keep waiting.
+            is_own = await tree.void(self._host.cluster, self._plan.guest, self._activity.on_doubt)
+            if is_own:
+                raise Failed(f"{self._target_name} has not taken over the VM within {CONNECTION_TIMEOUT:g} s") from None
+
         await asyncio.wait_for(target.expect("done"), _CLEANUP_TIMEOUT)
         self._confirmed = True
 
     async def _keep(self, failure: ClientError) -> ClientError:
         """Resume the guest on this node after a failed migration, and return the error for the caller."""
-        fate = "stays"
-        if self._guest is not None:
+        outcome = "stays"
+        if self._running is not None:
             try:
-                await resume_after_migration(self._guest)
-                fate = "continues to run"
+                await resume_after_migration(self._running)
+                outcome = "continues to run"
             except QemuGone:
-                fate = "is not responding" if self._guest.process.exists() else "has crashed"
-        kind = Failed if isinstance(failure, ContactLost) else type(failure)
-        text = f"{failure.message}; VM {self._plan.guest.vmid} {fate} on {self._plan.guest.node}"
-        return kind(text, "" if isinstance(failure, ContactLost) else failure.hint)
+                outcome = "is not responding" if self._running.process.exists() else "has crashed"
+
+        text = f"{failure.message}; VM {self._plan.guest.vmid} {outcome} on {self._plan.guest.node}"
+        if isinstance(failure, ContactLost):  # the outcome is known by now, although contact was lost
+            return Failed(text, "")
+        return type(failure)(text, failure.hint)
 
     async def _leave(self) -> None:
         """Log a completed migration, and clean up on this node.
 
-        If the target has confirmed the migration, the old local disks are removed, or kept as a copy for replication.
+        If the target has confirmed the migration, the old local disks are removed, or kept as a replica.
         """
-        host, activity, plan = self._host, self._activity, self._plan
-        vmid, name = plan.guest.vmid, plan.target["name"]
-        boot_list.remove_from_list(host.paths, vmid)
-        host.shutting_down.discard(vmid)
+        host = self._host
+        activity = self._activity
+        plan = self._plan
+        source = plan.guest.node
+        target = self._target_name
+        boot_list.remove_from_list(host.paths, plan.guest.vmid)
+        host.shutting_down.discard(plan.guest.vmid)
+
         if self._pause is not None:
-            memory = (
-                f"{format_size(plan.machine.memory << 20)}, {'encrypted' if plan.route.secure else 'not encrypted'}"
-            )
-            await activity.step(f"copied the memory: {memory}")
-        await host.announce(activity, f"was migrated from {plan.guest.node} to {name}")
+            size = format_size(plan.machine.memory << 20)
+            encryption = "encrypted" if plan.route.secure else "not encrypted"
+            await activity.step(f"copied the memory: {size}, {encryption}")
+        await host.announce(activity, f"was migrated from {source} to {target}")
+
         if not self._confirmed:
-            kept = f"; its old disks are still on {plan.guest.node}" if plan.local else ""
-            await activity.warn(f"{name} owns the VM, but has not confirmed that the VM is running{kept}")
+            kept = f"; its old disks are still on {source}" if plan.local else ""
+            await activity.warn(f"{target} owns the VM, but has not confirmed that the VM is running{kept}")
             return
+
         try:
             await asyncio.to_thread(self._dispose_of_disks)
         except (ClientError, OSError) as error:
-            await activity.warn(
-                f"the old disks on {plan.guest.node} could not be removed: {as_client_error(error).message}"
-            )
+            await activity.warn(f"the old disks on {source} could not be removed: {as_client_error(error).message}")
             return
         if plan.generation:
-            await activity.step(f"{plan.guest.node} keeps the old disks as a replica, which {name} updates from now on")
+            await activity.step(f"{source} keeps the old disks as a replica, which {target} updates from now on")
 
     def _dispose_of_disks(self) -> None:
-        host, plan = self._host, self._plan
+        """Turn the old local disks into a replica, or remove them. This call blocks."""
+        host = self._host
+        plan = self._plan
         remove_record(host.paths.record(plan.guest.vmid, "unchanged"))
         if plan.generation:
             sizes = {str(volume): self._sizes[key] for key, volume in plan.local.items()}

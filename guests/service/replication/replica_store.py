@@ -1,10 +1,10 @@
-"""Stores this node's copies of other nodes' local disks. Methods that access volumes are blocking.
+"""Stores this node's replicas of other nodes' local disks. Methods that access volumes are blocking.
 
-A copy is always a consistent snapshot of all of a guest's disks, even if a node fails during an update. An update has
+A replica always holds all of a guest's disks as of one moment, even if a node fails during an update. An update has
 three stages:
 1. The new data is written to `VOLUME.new` (a full disk) or `VOLUME.delta` (changed blocks).
-2. Once all data is on disk, the Copy record is saved with a pending step: `replace` or `merge`.
-3. That step applies the data to `VOLUME.copy`. It is idempotent, and is always completed before the copy is used.
+2. Once all data is on disk, the Replica record is saved with a pending step: `replace` or `merge`.
+3. That step applies the data to `VOLUME.copy`. It is idempotent, and is always completed before the replica is used.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ _KIND = "copy"
 
 
 class Replica(NamedTuple):
-    """The on-disk record of this node's copy of a guest's disks.
+    """The on-disk record of this node's replica of a guest's disks.
 
-    generation: a random id for this version of the copy. The source node tracks later changes under this id.
-    time:       Unix time of the snapshot.
-    identity:   the guest's UUID, which distinguishes it from an earlier guest with the same number.
+    generation: a random ID for this version of the replica. The source node tracks later changes under this ID.
+    time:       Unix time at which the guest's disks had this content.
+    identity:   the guest's UUID, which distinguishes it from an earlier guest with the same ID.
     sizes:      volume -> bytes.
     step:       how to apply the received data: `replace` or `merge`; "" once it has been applied.
     """
@@ -42,38 +42,46 @@ class Replica(NamedTuple):
 
 
 class ReplicaStore:
-    """Manages this host's copies of other nodes' guest disks. Any method may raise ClientError or OSError."""
+    """Manages this host's replicas of other nodes' guest disks. Any method may raise ClientError or OSError."""
 
     def __init__(self, paths: HostPaths, volumes: Volumes) -> None:
         self._paths = paths
         self._volumes = volumes
         self._launcher = Launcher(paths, volumes, lambda: None)
-        records = {vmid: read_record(paths.record(vmid, _KIND)) for vmid in paths.recorded(_KIND)}
-        self._replicas = {vmid: Replica(*record) for vmid, record in records.items() if record}
+        self._replicas: dict[int, Replica] = {}
+        for vmid in paths.recorded(_KIND):
+            if record := read_record(paths.record(vmid, _KIND)):
+                self._replicas[vmid] = Replica(*record)
 
     def get(self, vmid: int) -> Replica | None:
         return self._replicas.get(vmid)
 
     def times(self) -> dict[int, int]:
-        return {vmid: replica.time for vmid, replica in self._replicas.copy().items()}
+        """Return guest ID -> the Unix time of its replica's content."""
+        replicas = self._replicas.copy()  # another thread may change the dict
+        return {vmid: replica.time for vmid, replica in replicas.items()}
 
     def install(self, vmid: int, replica: Replica, storages: Storages) -> None:
-        """Apply the received data to this node's copy of a guest's disks.
+        """Apply the received data to this node's replica of a guest's disks.
 
-        Also remove the copies of disks that the guest no longer has.
+        Also remove the replicas of disks that the guest no longer has.
         """
         old = self._replicas.get(vmid)
         self._save(vmid, replica)
         self.finish(vmid, storages)
-        for name in old.sizes.keys() - replica.sizes.keys() if old else ():
-            self._volumes.remove(storages.volume(name).variant("copy"))
+
+        if old is not None:
+            for name in old.sizes.keys() - replica.sizes.keys():
+                self._volumes.remove(storages.volume(name).variant("copy"))
 
     def finish(self, vmid: int, storages: Storages) -> None:
-        """Complete a pending update of this node's copy of a guest's disks, if there is one."""
+        """Complete a pending update of this node's replica of a guest's disks, if there is one."""
         replica = self._replicas.get(vmid)
         if replica is None or not replica.step:
             return
-        for volume in map(storages.volume, replica.sizes):
+
+        for name in replica.sizes:
+            volume = storages.volume(name)
             if replica.step == "merge":
                 self._merge(vmid, volume)
             elif self._volumes.exists(volume.variant("new")):
@@ -84,14 +92,14 @@ class ReplicaStore:
         self._save(vmid, replica._replace(step=""))
 
     def discard_new(self, vmid: int, volumes: Iterable[Volume], storages: Storages) -> None:
-        """Remove the temporary volumes that an incomplete update of a guest's disk copy has left behind."""
+        """Remove the temporary volumes that an incomplete update of a guest's replica has left behind."""
         self.finish(vmid, storages)
         for volume in volumes:
             self._volumes.remove(self._volumes.scratch(volume, "delta"))
             self._volumes.remove(volume.variant("new"))
 
     def demote(self, vmid: int, replica: Replica, storages: Storages) -> None:
-        """Keep a guest's old disks as this node's copy, after the guest has migrated to another node."""
+        """Keep a guest's old disks as this node's replica, after the guest has migrated to another node."""
         volumes = [storages.volume(name) for name in replica.sizes]
         self.discard_new(vmid, volumes, storages)
         for volume in volumes:
@@ -99,25 +107,30 @@ class ReplicaStore:
         self.install(vmid, replica._replace(step="replace"), storages)
 
     def promote(self, vmid: int, storages: Storages) -> None:
-        """Turn this node's copy of a guest's disks into the disks that the guest uses.
+        """Turn this node's replica of a guest's disks into the disks that the guest uses.
 
         It is safe to repeat this after a crash.
         """
         self.finish(vmid, storages)
-        for volume in map(storages.volume, self._replicas[vmid].sizes if vmid in self._replicas else ()):
-            if self._volumes.exists(volume.variant("copy")):
-                self._volumes.rename(volume.variant("copy"), volume)
-            self._volumes.activate(volume)
+        if (replica := self._replicas.get(vmid)) is not None:
+            for name in replica.sizes:
+                volume = storages.volume(name)
+                if self._volumes.exists(volume.variant("copy")):
+                    self._volumes.rename(volume.variant("copy"), volume)
+                self._volumes.activate(volume)
         self._forget(vmid)
 
     def remove(self, vmid: int, storages: Storages) -> None:
-        """Remove this node's copy of a guest's disks, if there is one."""
-        if (replica := self._replicas.get(vmid)) is not None:
-            volumes = [storages.volume(name) for name in replica.sizes]
-            self._forget(vmid)  # first, so that no incomplete copy is ever used
-            self.discard_new(vmid, volumes, storages)
-            for volume in volumes:
-                self._volumes.remove(volume.variant("copy"))
+        """Remove this node's replica of a guest's disks, if there is one."""
+        replica = self._replicas.get(vmid)
+        if replica is None:
+            return
+
+        volumes = [storages.volume(name) for name in replica.sizes]
+        self._forget(vmid)  # first, so that no incomplete replica is ever used
+        self.discard_new(vmid, volumes, storages)
+        for volume in volumes:
+            self._volumes.remove(volume.variant("copy"))
 
     def move_aside(self, volume: Volume) -> str:
         """Rename a volume left over from when the guest was last on this node, and return a warning about it.
@@ -131,7 +144,7 @@ class ReplicaStore:
         return f"an older {volume} was in the way; remove it when you no longer need it: {self._volumes.path(aside)}"
 
     def can_merge(self, volume: Volume) -> bool:
-        """Return True if a volume's copy can be updated with changed blocks, and False if it needs a full transfer."""
+        """Return True if a volume's replica can be updated with changed blocks, False if it needs a full transfer."""
         replica = volume.variant("copy")
         if not self._volumes.exists(replica):
             return False
@@ -139,13 +152,16 @@ class ReplicaStore:
             return volume.storage.kind != "dir" or is_private(pinned)
 
     def _merge(self, vmid: int, volume: Volume) -> None:
-        replica, delta = volume.variant("copy"), self._volumes.scratch(volume, "delta")
+        """Write the received changed blocks into a volume's replica, unless that has been done already."""
+        replica = volume.variant("copy")
+        delta = self._volumes.scratch(volume, "delta")
         self._volumes.activate(replica)  # first: if the storage is missing, the delta only seems to be gone
         if not self._volumes.exists(delta):
             return
-        is_device = volume.storage.kind != "dir"
+
+        is_file = volume.storage.kind == "dir"
         with self._volumes.pin(replica) as base_path, self._volumes.pin(delta) as delta_path:
-            if not is_device and not (is_private(base_path) and is_private(delta_path)):
+            if is_file and not (is_private(base_path) and is_private(delta_path)):
                 text = f"another user or host can change {self._volumes.path(replica)} or its changed blocks"
                 raise ConfigRefused(text, "make them writable only by root, with chown and chmod")
             merge_image(self._launcher, f"{vmid}-merge", delta_path, ImageFile(base_path, volume.format))

@@ -35,9 +35,10 @@ PORTS = range(60000, 60051)
 CONNECTION_TIMEOUT = 5.0
 """Seconds after which a connection fails if the other side does not respond."""
 KEY_BYTES = 32
+"""The length of a transfer's pre-shared TLS key."""
 TLS = "tls"
-"""The id of QEMU's object with the key."""
-_GROUP = """-----BEGIN DH PARAMETERS-----
+"""The ID of the QEMU object that holds the key."""
+_DH_PARAMETERS = """-----BEGIN DH PARAMETERS-----
 MIIBCAKCAQEA//////////+t+FRYortKmq/cViAnPTzx2LnFg84tNpWp4TZBFGQz
 +8yTnc4kmz75fS/jY2MMddj2gbICrsRhetPfHtXV/WVhJDP1H18GbtCFY2VVPe0a
 87VXE15/V8k1mE8McODmi3fipona8+/och3xWKE2rec1MKzKT0g6eXq8CrGCsyT7
@@ -45,27 +46,33 @@ YdEIqUuyyOP7uWrat2DX9GgdT0Kj3jlN9K5W7edjcrsZCwenyO4KbXCeAvzhzffi
 7MA0BM0oNC9hkXL+nOmFg/+OTxIy7vKBg8P+OxtMb61zO7X8vC7CIAXFjvGDfRaD
 ssbzSibBsu/6iGtCOGEoXJf//////////wIBAg==
 -----END DH PARAMETERS-----
-"""  # ffdhe2048 of RFC 7919; without it, QEMU searches seconds for a prime before each transfer
+"""  # ffdhe2048 of RFC 7919; without it, QEMU spends seconds on finding a prime before each transfer
 _MAX_WAITING = 64  # connections that have not sent their token yet
 
 
-async def own_address(host: Host, me: Node, network: str) -> str:
+async def own_address(host: Host, this_node: Node, network: str) -> str:
     """Return this node's address in a network, or on the cluster's first link if `network` is "". Raises Failed."""
     if not network:
-        return parse_ip(me["addresses"][0]) or await _bound_address(host, me)
+        return parse_ip(this_node["addresses"][0]) or await _bound_address(host, this_node)
+
     if host.paths.in_lab:
-        found = interfaces.decode_published((await host.cluster.value(interfaces.ADDRESSES))["data"])
+        published = await host.cluster.value(interfaces.ADDRESSES)
+        addresses = interfaces.decode_published(published["data"])
     else:
-        found = interfaces.list_addresses()
-    return choose_address(me["name"], (one.ip for one in found), network)
+        addresses = interfaces.list_addresses()
+    return choose_address(this_node["name"], (address.ip for address in addresses), network)
 
 
-async def _bound_address(host: Host, me: Node) -> str:
+async def _bound_address(host: Host, this_node: Node) -> str:
     """Return the local IP address of the daemon's first link. This avoids a DNS lookup of the node's host name."""
-    for link in sorted((await host.cluster.links())["links"], key=lambda one: one["link"]):
+    links = (await host.cluster.links())["links"]
+    for link in sorted(links, key=lambda link: link["link"]):
         if link["local"]:
-            return link["local"].rpartition(":")[0].strip("[]")
-    raise Failed(f"{me['name']} cannot resolve its address {me['addresses'][0]}", "run `clusterctl doctor` there")
+            without_port = link["local"].rpartition(":")[0]
+            return without_port.strip("[]")
+
+    text = f"{this_node['name']} cannot resolve its address {this_node['addresses'][0]}"
+    raise Failed(text, "run `clusterctl doctor` there")
 
 
 async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
@@ -75,13 +82,18 @@ async def install_key(instance: Instance, key: bytes, endpoint: str) -> None:
     """
     instance.key_file.write_text(f"guest:{key.hex()}\n")
     instance.key_file.chmod(0o644)
+
     options = {"qom-type": "tls-creds-psk", "id": TLS, "dir": instance.key_folder_inside, "endpoint": endpoint}
-    (group := instance.key_file.with_name("dh-params.pem")).write_text(_GROUP)
-    group.chmod(0o644)
+    if endpoint == "client":
+        options["username"] = "guest"
+
+    parameters_file = instance.key_file.with_name("dh-params.pem")
+    parameters_file.write_text(_DH_PARAMETERS)
+    parameters_file.chmod(0o644)
     try:
-        await instance.execute("object-add", options | ({"username": "guest"} if endpoint == "client" else {}))
+        await instance.execute("object-add", options)
     finally:
-        group.unlink(missing_ok=True)
+        parameters_file.unlink(missing_ok=True)
 
 
 def listen(address: str, source: str, source_ports: Collection[int]) -> socket.socket:
@@ -117,17 +129,17 @@ def reserve(address: str, count: int) -> Iterator[list[socket.socket]]:
 
 
 def ports_of(reserved: list[socket.socket]) -> list[int]:
-    return [one.getsockname()[1] for one in reserved]
+    return [bound.getsockname()[1] for bound in reserved]
 
 
 def _bind(address: str) -> socket.socket:
-    made, endpoint = _new_socket(address, 0)
+    connection, endpoint = _new_socket(address, 0)
     try:
-        made.bind(endpoint)
+        connection.bind(endpoint)
     except OSError as error:
-        made.close()
+        connection.close()
         raise Failed(f"cannot connect from {address}: {error.strerror}") from None
-    return made
+    return connection
 
 
 async def connect(connection: socket.socket, address: str, port: int, key: bytes | None = None) -> None:
@@ -136,9 +148,11 @@ async def connect(connection: socket.socket, address: str, port: int, key: bytes
     key: the transfer's TLS key; pass it only for the connection that carries the guest's memory. A token derived from
          the key is sent as soon as the socket is connected.
     """
-    loop, source = asyncio.get_running_loop(), connection.getsockname()[0]
+    loop = asyncio.get_running_loop()
+    source = connection.getsockname()[0]
     try:
-        await asyncio.wait_for(loop.sock_connect(connection, _resolve(address, port)[1]), CONNECTION_TIMEOUT)
+        _, endpoint = _resolve(address, port)
+        await asyncio.wait_for(loop.sock_connect(connection, endpoint), CONNECTION_TIMEOUT)
         await loop.sock_sendall(connection, _token(key) if key else b"")
     except OSError as error:
         reason = errno.errorcode.get(error.errno or errno.ETIMEDOUT)
@@ -154,34 +168,53 @@ async def accept_memory(listener: socket.socket, key: bytes, check: Callable[[],
     check: called regularly; raises an error to end the wait.
     """
     token = _token(key)
-    waiting: dict[socket.socket, bytes] = {}  # with what each has sent, the oldest first
+    waiting: dict[socket.socket, bytes] = {}  # connection -> what it has sent so far; the oldest first
     try:
         while True:
             check()
-            pause = POLL / 10
+            delay = POLL / 10
             with suppress(BlockingIOError, ConnectionError):
-                waiting[listener.accept()[0]], pause = b"", 0.0
-            for connection, received in list(waiting.items()):
-                try:
-                    more = connection.recv(len(token) - len(received), socket.MSG_DONTWAIT)
-                except BlockingIOError:
-                    continue
-                except OSError:
-                    more = b""
-                waiting[connection] = received = received + more
-                if not more or len(received) == len(token):
-                    del waiting[connection]
-                    if hmac.compare_digest(received, token):
-                        connection.setblocking(False)
-                        return connection
-                    connection.close()
+                accepted, _ = listener.accept()
+                waiting[accepted] = b""
+                delay = 0.0  # more connections may be queued
+
+            if (authenticated := _read_tokens(waiting, token)) is not None:
+                return authenticated
+
             if len(waiting) > _MAX_WAITING:
-                del waiting[oldest := next(iter(waiting))]
+                oldest = next(iter(waiting))
+                del waiting[oldest]
                 oldest.close()
-            await asyncio.sleep(pause)
+            await asyncio.sleep(delay)
     finally:
         for connection in waiting:
             connection.close()
+
+
+def _read_tokens(waiting: dict[socket.socket, bytes], token: bytes) -> socket.socket | None:
+    """Read from the waiting connections without blocking, and return the first that has sent `token`, if any.
+
+    That connection is removed from `waiting`. Connections that have ended or sent a wrong token are removed and closed.
+    """
+    for connection, received in list(waiting.items()):
+        try:
+            more = connection.recv(len(token) - len(received), socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            continue
+        except OSError:
+            more = b""
+
+        received += more
+        if more and len(received) != len(token):
+            waiting[connection] = received
+            continue
+
+        del waiting[connection]
+        if hmac.compare_digest(received, token):
+            connection.setblocking(False)
+            return connection
+        connection.close()
+    return None
 
 
 def _token(key: bytes) -> bytes:
@@ -189,21 +222,22 @@ def _token(key: bytes) -> bytes:
 
 
 def _resolve(address: str, port: int) -> tuple[int, tuple[object, ...]]:
-    family, _, _, _, endpoint = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[
-        0
-    ]
+    """Return the address family and the socket address for an IP address and a port."""
+    results = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)
+    family, _, _, _, endpoint = results[0]
     return family, endpoint
 
 
 def _new_socket(address: str, port: int) -> tuple[socket.socket, tuple[object, ...]]:
+    """Return a non-blocking TCP socket that notices a dead peer, and the socket address to bind it to."""
     family, endpoint = _resolve(address, port)
-    made = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    tcp_socket = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+    tcp_socket.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for option, value in (
         (socket.TCP_NODELAY, 1),
         (socket.TCP_KEEPIDLE, 2),
         (socket.TCP_KEEPINTVL, 1),
         (socket.TCP_USER_TIMEOUT, int(CONNECTION_TIMEOUT * 1000)),  # also ends the keepalive probes
     ):
-        made.setsockopt(socket.IPPROTO_TCP, option, value)
-    return made, endpoint
+        tcp_socket.setsockopt(socket.IPPROTO_TCP, option, value)
+    return tcp_socket, endpoint

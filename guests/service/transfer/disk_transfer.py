@@ -31,6 +31,7 @@ TEMPORARY = "tmp-"
 """The prefix of the block nodes that exist only during a transfer."""
 _STALL_TIMEOUT = 60.0  # seconds for which a job may make no progress, for example because the target's QEMU hangs
 _ZEROING_TIMEOUT = 6 * 3600.0  # the same limit while a new job fills the target with zeros, without progress
+_BYTES_ACKED = slice(120, 128)  # the position of tcpi_bytes_acked in the kernel's `struct tcp_info`
 
 
 class _Nodes(dict[str, dict[str, Any]]):
@@ -63,13 +64,16 @@ async def export_disks(instance: Instance, keys: Collection[str], address: str, 
 
 
 async def start_exports(instance: Instance, keys: Collection[str], listener: socket.socket, *, encrypted: bool) -> None:
+    """Start QEMU's NBD server on `listener`, with a writable export for each disk in `keys`."""
     await instance.execute("getfd", {"fdname": "nbd"}, descriptor=listener.fileno())
-    server = {"addr": {"type": "fd", "data": {"str": "nbd"}}, **({"tls-creds": TLS} if encrypted else {})}
+    server: dict[str, Any] = {"addr": {"type": "fd", "data": {"str": "nbd"}}}
+    if encrypted:
+        server["tls-creds"] = TLS
     await instance.execute("nbd-server-start", server)
+
     for key in keys:
-        await instance.execute(
-            "block-export-add", {"type": "nbd", "id": f"e-{key}", "node-name": key, "writable": True}
-        )
+        export = {"type": "nbd", "id": f"e-{key}", "node-name": key, "writable": True}
+        await instance.execute("block-export-add", export)
 
 
 async def clean_up(instance: Instance) -> None:
@@ -78,27 +82,45 @@ async def clean_up(instance: Instance) -> None:
     Raises QemuGone if QEMU has exited or hangs.
     """
     instance.key_file.unlink(missing_ok=True)
+    await _cancel_jobs(instance)
+    await restore_speed(instance)
+    await instance.attempt("nbd-server-stop")
+    await _remove_temporary_nodes(instance)
+    await _close_descriptors(instance)
+    await instance.attempt("object-del", {"id": TLS})
+
+
+async def _cancel_jobs(instance: Instance) -> None:
+    """Cancel all of QEMU's jobs, and wait until they are gone."""
     deadline = time.monotonic() + TIMEOUT
     while jobs := await instance.execute("query-jobs"):
         if time.monotonic() > deadline:
             raise QemuGone(f"QEMU has not finished its jobs within {TIMEOUT:g} s")
         for job in jobs:
-            await instance.attempt("job-dismiss" if job["status"] == "concluded" else "job-cancel", {"id": job["id"]})
+            command = "job-dismiss" if job["status"] == "concluded" else "job-cancel"
+            await instance.attempt(command, {"id": job["id"]})
         await instance.wait_change(0.01)
-    await restore_speed(instance)
-    await instance.attempt("nbd-server-stop")
-    for name, node in (await read_nodes(instance)).items():
-        for bitmap in (one.get("name", "") for one in node.get("dirty-bitmaps", ())):
-            if bitmap.startswith(TEMPORARY):
-                await instance.attempt("block-dirty-bitmap-remove", {"node": name, "name": bitmap})
-        if name.startswith(TEMPORARY):
-            await instance.attempt("blockdev-del", {"node-name": name})
+
+
+async def _remove_temporary_nodes(instance: Instance) -> None:
+    """Remove the block nodes and the dirty bitmaps whose names start with TEMPORARY."""
+    nodes = await read_nodes(instance)
+    for node_name, node in nodes.items():
+        for bitmap in node.get("dirty-bitmaps", ()):
+            bitmap_name = bitmap.get("name", "")
+            if bitmap_name.startswith(TEMPORARY):
+                await instance.attempt("block-dirty-bitmap-remove", {"node": node_name, "name": bitmap_name})
+        if node_name.startswith(TEMPORARY):
+            await instance.attempt("blockdev-del", {"node-name": node_name})
+
+
+async def _close_descriptors(instance: Instance) -> None:
+    """Close QEMU's descriptors of temporary images, and of connections that it has not used yet."""
     for fdset in await instance.execute("query-fdsets"):
-        if any(one.get("opaque") == TEMPORARY for one in fdset["fds"]):
+        if any(descriptor.get("opaque") == TEMPORARY for descriptor in fdset["fds"]):
             await instance.attempt("remove-fd", {"fdset-id": fdset["fdset-id"]})
-    for name in ("memory", "nbd"):  # connections that QEMU has not used yet
+    for name in ("memory", "nbd"):
         await instance.attempt("closefd", {"fdname": name})
-    await instance.attempt("object-del", {"id": TLS})
 
 
 class Sender:
@@ -117,8 +139,10 @@ class Sender:
         reserved: Collection[socket.socket] = (),
         limit: int = 0,
     ) -> None:
-        self.instance, self.activity, self._target = instance, activity, target
-        self._where = activity.peer if target else "the storage"
+        self.instance = instance
+        self.activity = activity
+        self._target = target
+        self._where = activity.peer if target else "the storage"  # the destination, for messages
         self._reserved = list(reserved)
         self._limit = limit
         self._connections: list[socket.socket] = []
@@ -136,15 +160,18 @@ class Sender:
             while self._target.poll():  # raises the target's error
                 pass
             raise Failed(f"{self._target.name} has aborted the transfer")
-        failures = select.poll()  # QEMU would notice only at its next write
+
+        # QEMU would notice a broken connection only at its next write.
+        failures = select.poll()
         for connection in self._connections:
-            failures.register(connection, 0)
+            failures.register(connection, 0)  # errors and hang-ups are reported even with an empty event mask
         if failures.poll(0):
             raise Failed(f"the connection to {self._where} has failed")
 
     async def pass_connection(self, name: str, address: str, port: int, key: bytes | None = None) -> None:
         """Connect to the target node, and pass the socket to QEMU as the descriptor `name`."""
-        await connections.connect(connection := self._reserved.pop(), address, port, key)
+        connection = self._reserved.pop()
+        await connections.connect(connection, address, port, key)
         self._connections.append(connection)
         await self.instance.execute("getfd", {"fdname": name}, descriptor=connection.fileno())
 
@@ -155,14 +182,16 @@ class Sender:
             await self._open_export(key, {"tls-creds": TLS})
 
     async def attach_local(self, keys: Collection[str], path: str) -> None:
-        """Do the same for the exports at a Unix socket."""
+        """Connect QEMU to the NBD export of each disk in `keys`, at the Unix socket `path` on this node."""
         for key in keys:
-            self._connections.append(connection := sockets.connect(path, 0))
+            connection = sockets.connect(path, 0)
+            self._connections.append(connection)
             await self.instance.execute("getfd", {"fdname": "nbd"}, descriptor=connection.fileno())
             await self._open_export(key, {})
 
     async def _open_export(self, key: str, security: dict[str, str]) -> None:
         options = {"driver": "nbd", "node-name": remote_node(key), "export": key, "discard": "unmap", **security}
+
         # The guest is paused during the handshake, so a target that hangs must not delay it.
         timer = asyncio.get_running_loop().call_later(CONNECTION_TIMEOUT, self.disconnect)
         try:
@@ -177,9 +206,8 @@ class Sender:
         total = 0
         for connection in self._connections:
             with suppress(OSError):
-                total += int.from_bytes(
-                    connection.getsockopt(socket.SOL_TCP, socket.TCP_INFO, 128)[120:], sys.byteorder
-                )
+                tcp_info = connection.getsockopt(socket.SOL_TCP, socket.TCP_INFO, _BYTES_ACKED.stop)
+                total += int.from_bytes(tcp_info[_BYTES_ACKED], sys.byteorder)
         return total
 
     async def mirror(self, sources: Mapping[str, str], sync: str = "full", pacer: Pacer | None = None) -> None:
@@ -189,7 +217,7 @@ class Sender:
         sync:    QEMU's sync mode. `top` copies only the block node's own data, excluding its backing node.
         pacer:   slows the guest down if the mirrors do not catch up with it.
         """
-        speed = (self._limit << 10) // max(1, len(sources))
+        speed = (self._limit << 10) // max(1, len(sources))  # bytes per second for each disk
         for key, node in sources.items():
             job = {"job-id": key, "device": node, "target": remote_node(key), "auto-dismiss": False}
             await self.instance.execute("blockdev-mirror", {**job, "sync": sync, "speed": speed})
@@ -203,6 +231,7 @@ class Sender:
         for job in await self.read_jobs():
             await self.instance.execute("block-job-set-speed", {"device": job["id"], "speed": 0})
             await self.instance.execute("block-job-cancel", {"device": job["id"]})  # a ready mirror completes first
+
         try:
             await asyncio.wait_for(self.wait_for_jobs("concluded"), timeout)
         except TimeoutError:
@@ -221,26 +250,40 @@ class Sender:
     async def wait_for_jobs(self, status: str, pacer: Pacer | None = None) -> None:
         """Wait until all block jobs have reached `status`.
 
-        If `status` is `concluded`, also dismiss the jobs.
+        If `status` is `concluded`, also dismiss the jobs. Raises ClientError if a job fails or stalls.
+
+        pacer: if given, also wait until it reports that little is left to copy.
         """
         loop = asyncio.get_running_loop()
-        seen, seen_at = -1, loop.time()
+        last_done = -1
+        last_progress_at = loop.time()
         while True:
             jobs = await self.read_jobs()
             self.check()
-            done, total = (sum(int(job[f"{name}-progress"]) for job in jobs) for name in ("current", "total"))
-            if (pacer is None or await pacer.follow(jobs)) and all(job["status"] == status for job in jobs):
+            done = sum(int(job["current-progress"]) for job in jobs)
+            total = sum(int(job["total-progress"]) for job in jobs)
+            has_caught_up = pacer is None or await pacer.follow(jobs)
+            if has_caught_up and all(job["status"] == status for job in jobs):
                 break
-            if done != seen:
-                seen, seen_at = done, loop.time()
-            elif loop.time() > seen_at + (limit := _STALL_TIMEOUT if done else _ZEROING_TIMEOUT):
-                raise Failed(f"copying to {self._where} has made no progress for {limit:g} s")
-            state = f"{format_size(done)} of {format_size(total)} examined" if total else "preparing"
-            sent = f", {format_size(self.count_sent())} sent" if total and self._target else ""
-            await self.activity.progress(f"disks: {state}{sent}")
+
+            timeout = _STALL_TIMEOUT if done else _ZEROING_TIMEOUT
+            if done != last_done:
+                last_done = done
+                last_progress_at = loop.time()
+            elif loop.time() > last_progress_at + timeout:
+                raise Failed(f"copying to {self._where} has made no progress for {timeout:g} s")
+
+            await self._report_progress(done, total)
             await self.instance.wait_change()
-        for job in jobs if status == "concluded" else ():
-            await self.instance.execute("job-dismiss", {"id": job["id"]})
+
+        if status == "concluded":
+            for job in jobs:
+                await self.instance.execute("job-dismiss", {"id": job["id"]})
+
+    async def _report_progress(self, done: int, total: int) -> None:
+        state = f"{format_size(done)} of {format_size(total)} examined" if total else "preparing"
+        sent = f", {format_size(self.count_sent())} sent" if total and self._target else ""
+        await self.activity.progress(f"disks: {state}{sent}")
 
     def disconnect(self) -> None:
         """Shut the connections down, so that QEMU no longer waits for the target."""
@@ -256,4 +299,5 @@ class Sender:
 
 
 def remote_node(key: str) -> str:
+    """Return the name of the block node through which QEMU writes to the target's export of a disk."""
     return f"{TEMPORARY}far-{key}"

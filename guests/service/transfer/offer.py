@@ -1,4 +1,4 @@
-"""Defines the request that one node sends to another to start a migration or a disk copy."""
+"""Defines the request that one node sends to another to start a migration or to update a replica."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from guests.config.options import Route
 
 @dataclass(frozen=True, slots=True)
 class Offer:
-    """The request that starts a migration or a disk copy.
+    """The request that starts a migration or the update of a replica.
 
     guest:      the guest's configuration file at the expected revision. If the guest is running, `text` is the
                 configuration that it was started with.
     address:    the source's address in the network used for the transfer.
     sizes:      disk key -> size in bytes, for each local disk.
     key:        the pre-shared key for TLS.
-    identities: disk key -> volume id (`Volumes.identify`), for each local disk.
+    identities: disk key -> volume ID (`Volumes.identify`), for each local disk.
     ports:      the source's TCP ports, one for each connection.
-    known:      the versions of the target's copy since which the source has tracked the changed blocks.
+    known:      the generations of the target's replica since which the source has tracked the changed blocks.
     """
 
     guest: Guest
@@ -39,7 +39,7 @@ class HostHardware:
     """The parts of a running guest's hardware that depend on its host.
 
     chipset: QEMU's machine type, with its version.
-    vendor:  the maker of the host's processors.
+    vendor:  the vendor of the host's CPU.
     level:   see guests/config/machine.py.
     """
 
@@ -49,4 +49,8 @@ class HostHardware:
 
 
 def cpu_vendor() -> str:
-    return Path("/proc/cpuinfo").read_text().partition("vendor_id")[2].partition("\n")[0].strip(" \t:")
+    """Return the vendor of this host's CPU, such as `GenuineIntel`, or "" if the kernel names none."""
+    cpuinfo = Path("/proc/cpuinfo").read_text()
+    after_key = cpuinfo.partition("vendor_id")[2]
+    rest_of_line = after_key.partition("\n")[0]
+    return rest_of_line.strip(" \t:")

@@ -1,4 +1,8 @@
-"""Remembers that the raw disks of a stopped guest equal their copy. Unlike qcow2 images, they store no bitmaps."""
+"""Remembers that the raw disks of a stopped guest equal their replica.
+
+Unlike qcow2 images, raw disks cannot store dirty bitmaps. The guest's `unchanged` record takes their place. It maps a
+node ID to the generation of that node's replica and the stamps (`_stamps`) that the disks had at that time.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +17,14 @@ from guests.service.transfer.dirty_bitmaps import start_tracking
 
 
 def record_unchanged(host: Host, vmid: int, local: Mapping[str, Volume], node: int, generation: str) -> None:
-    """Record that a stopped guest's disks match their copy on `node`. The record is removed when the guest starts."""
+    """Record that a stopped guest's disks match their replica on `node`. This call blocks.
+
+    The record is removed when the guest starts.
+    """
     path = host.paths.record(vmid, "unchanged")
-    write_record(path, {**(read_record(path) or {}), str(node): [generation, _stamps(host, local)]})
+    record = read_record(path) or {}
+    entry = [generation, _stamps(host, local)]
+    write_record(path, {**record, str(node): entry})
 
 
 async def track_unchanged(host: Host, instance: Instance, vmid: int, local: Mapping[str, Volume], node: int) -> None:
@@ -23,9 +32,15 @@ async def track_unchanged(host: Host, instance: Instance, vmid: int, local: Mapp
 
     A new bitmap misses all earlier changes, and is therefore correct only for an unchanged disk.
     """
-    generation, stamps = (read_record(host.paths.record(vmid, "unchanged")) or {}).get(str(node), ("", {}))
-    if generation and stamps == await asyncio.to_thread(_stamps, host, local):
-        await start_tracking(instance, [key for key in local if local[key].format == "raw"], node, generation)
+    record = read_record(host.paths.record(vmid, "unchanged")) or {}
+    generation, recorded_stamps = record.get(str(node), ("", {}))
+    if not generation:
+        return
+
+    current_stamps = await asyncio.to_thread(_stamps, host, local)
+    if current_stamps == recorded_stamps:
+        raw_keys = [key for key, volume in local.items() if volume.format == "raw"]
+        await start_tracking(instance, raw_keys, node, generation)
 
 
 def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
@@ -33,5 +48,9 @@ def _stamps(host: Host, local: Mapping[str, Volume]) -> dict[str, list[int]]:
 
     Block devices are skipped, because these values do not reflect changes to their content.
     """
-    files = {str(one): host.volumes.stat(one) for one in local.values() if one.name.endswith(".raw")}
-    return {name: [stat.st_ino, stat.st_mtime_ns] for name, stat in files.items()}
+    stamps = {}
+    for volume in local.values():
+        if volume.name.endswith(".raw"):
+            stat = host.volumes.stat(volume)
+            stamps[str(volume)] = [stat.st_ino, stat.st_mtime_ns]
+    return stamps
