@@ -14,6 +14,7 @@ import pytest
 from tests.guests.site import NODES, Site, needs_qemu
 from tests.harness.cluster import Cluster, Row
 from tests.harness.previous_version import OtherVersion
+from tests.harness.waiting import wait_until
 from tests.live.install.test_upgrade import cluster, former  # noqa: F401  fixtures
 
 pytestmark = [pytest.mark.full, needs_qemu, pytest.mark.needs("root", "/dev/net/tun")]
@@ -68,9 +69,10 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
     site.run("migrate", vmid, "n2", "--online")  # from old to new
     check_on(2)
     assert run_old("status", vmid)["state"] == "running"
-    run_old("replicate", vmid, "n1")
+    assert run_old("replicate", vmid, "n1")["bytes"] < 1 << 20  # from new to old, and only the changed blocks
     run_old("migrate", vmid, "n1", "--online")  # from new to old
     check_on(1)
+    assert site.run("replicate", vmid, "n2")["bytes"] < 1 << 20  # from old to new
 
     update(site, 1)  # its new service takes over a QEMU of the old one
     site.run("backup", vmid)
@@ -82,3 +84,34 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
     site.wait_counting(new)
     site.run("migrate", new, "n3", "--online")  # started by this version, and moved to the previous one
     site.check_runs_only_on(new, 3)
+
+
+@pytest.mark.parametrize("updated", [(2, 3), (1, 2)], ids=["old fencer", "new fencer"])
+def test_an_ha_guest_of_the_previous_version_is_fenced_and_fails_over(
+    former: OtherVersion,  # noqa: F811
+    site: Site,
+    updated: tuple[int, ...],
+) -> None:
+    """The previous version has started the guest on n1. One node still runs that version."""
+    site.put("storage.cfg", f"dir: shared\n\tpath {site.folder}/shared\n\tshared 1\n")
+    vmid = site.add_guest(shared=True, direct=True)
+    for words in (f"start {vmid}", f"protect {vmid} --patience 15"):
+        status, _, errors = former.clusterctl("--socket", site.cluster.lab.socket(1), "guest", *words.split())
+        assert status == 0, errors
+    qemu = site.qemu(vmid, 1)
+    fencer_record = site.paths(1).run / "guard"
+    old_fencer = fencer_record.read_text()
+
+    for node in updated:
+        update(site, node)
+    if 1 in updated:
+        wait_until(lambda: fencer_record.read_text() != old_fencer, "the replacement of the fencer")
+    assert qemu.exists()
+
+    site.stop_service(1)  # only the fencer is left to stop the guest
+    site.cluster.cut("1", "2,3")
+    wait_until(lambda: not qemu.exists(), "self-fencing", timeout=30)
+    assert site.qemus(vmid) == []
+    (node,) = wait_until(lambda: site.qemus(vmid), "the failover", timeout=30)
+    site.wait_counting(vmid)
+    assert site.owner(vmid, node) == f"n{node}"
