@@ -6,10 +6,10 @@ NODES_FOLDER, PRIVATE_FOLDER, HA_FOLDER, FIREWALL_FOLDER = "nodes", "priv", "ha"
 CONFIGURATION = "corosync.conf"
 DATACENTER, STORAGES, REPLICATION_JOBS = "datacenter.cfg", "storage.cfg", "replication.cfg"
 BACKUP_JOBS, PROXMOX_USERS, RESERVED_IDS = "jobs.cfg", "user.cfg", "reserved-ids"
-PROTECTED_GUESTS, HELD_GUESTS, AWAY_GUESTS = "ha/guests", "ha/held", "ha/away"
-PLACEMENT_RULES, BACKUP_PLANS = "ha/placement", "ha/backups"
-UNPROTECTED_GUESTS = "ha/unprotected"
-MAINTENANCE_WINDOW, STORAGE_SECRETS = "ha/maintenance", "priv/storage"
+HA_GUESTS, HELD_GUESTS, AWAY_GUESTS = "ha/guests", "ha/held", "ha/away"
+AFFINITY_RULES, BACKUP_PLANS = "ha/placement", "ha/backups"
+SUSPENDED_HA = "ha/unprotected"
+HA_PAUSE, STORAGE_SECRETS = "ha/maintenance", "priv/storage"
 LOCKS, LEASES = "priv/lock", "priv/lease"
 """The store enforces rules for these two directories (cfs/tree/locks.py, cfs/tree/leases.py)."""
 
@@ -81,7 +81,7 @@ def closing_paths(node: str) -> tuple[str, ...]:
 
 def is_planned_work(path: str) -> bool:
     """Return True for the files that record maintenance or sleep. They are valid only at the time of that work."""
-    return path in (MAINTENANCE_WINDOW, *closing_paths(node_of(path))) or path.startswith(f"{AWAY_GUESTS}/")
+    return path in (HA_PAUSE, *closing_paths(node_of(path))) or path.startswith(f"{AWAY_GUESTS}/")
 
 
 def host_keys_path(node: str) -> str:
@@ -111,7 +111,7 @@ def hold_path(vmid: int | str) -> str:
 
 
 def rule_path(vmid: int) -> str:
-    return f"{PLACEMENT_RULES}/{vmid}"
+    return f"{AFFINITY_RULES}/{vmid}"
 
 
 def backup_plan_path(vmid: int) -> str:

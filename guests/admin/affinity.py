@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from clusterd.client import AsyncClient, Conflict, NotFound, UsageError
-from clusterd.paths import PLACEMENT_RULES, rule_path
+from clusterd.paths import AFFINITY_RULES, rule_path
 from clusterd.text import label_list
 from guests.admin.session import Session
 from guests.cluster import tree
@@ -107,7 +107,7 @@ async def _write_rules(cluster: AsyncClient, guests: Sequence[int], restriction:
             for vmid in guests:
                 await tree.require_guest(cluster, vmid)
 
-        files = await tree.read_by_vmid(cluster, PLACEMENT_RULES)
+        files = await tree.read_by_vmid(cluster, AFFINITY_RULES)
         rules = Rules({vmid: parse_rule(file.text) for vmid, file in files.items()})
         change = Change()
         for vmid, rule in _edit(rules, guests, restriction, kind).items():

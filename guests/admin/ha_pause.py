@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import TypedDict
 
 from clusterd.client import ClientError, Conflict, Failed
-from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.paths import HA_PAUSE
 from clusterd.text import format_duration, label_list
 from guests.admin.session import Session
 from guests.cluster import tree
@@ -106,13 +106,13 @@ async def _write_pause(session: Session, text: str, event: str) -> bool:
     cluster = session.cluster
     while True:
         await tree.catch_up(cluster)
-        file = await tree.read_file(cluster, MAINTENANCE_WINDOW)
+        file = await tree.read_file(cluster, HA_PAUSE)
         if not text and not file.revision:
             return False
 
         # The same text must start a new pause too. `write` skips an unchanged file, so pretend that it differs.
         change = tree.Change()
-        change.write(MAINTENANCE_WINDOW, file._replace(text="\n"), text)
+        change.write(HA_PAUSE, file._replace(text="\n"), text)
         with suppress(Conflict):
             await change.commit(cluster)
             break

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypedDict
 
 from clusterd.client import AsyncClient, ConfigRefused
-from clusterd.paths import MAINTENANCE_WINDOW, STORAGES
+from clusterd.paths import HA_PAUSE, STORAGES
 from clusterd.text import format_size
 from guests.cluster import tree
 from guests.cluster.failover_nodes import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
@@ -69,7 +69,7 @@ class _Cluster(NamedTuple):
 
 async def read_ha_status(client: AsyncClient) -> HaStatus:
     """Return the state of HA and of each HA guest, from the nodes' latest reports. Needs no quorum."""
-    pause_file = await tree.read_file(client, MAINTENANCE_WINDOW)
+    pause_file = await tree.read_file(client, HA_PAUSE)
     pause = parse_pause(pause_file.text)
     cluster = _Cluster(
         status=await client.status(),

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from clusterd.client import AsyncClient, Client, ClientError, Conflict
-from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.paths import HA_PAUSE
 from clusterd.text import is_asleep, label_list, suggest_waking
 from guests.cluster import tree
 from guests.cluster.calls import open_exchange
@@ -48,7 +48,7 @@ async def check_other_guests(cluster: AsyncClient, status: Status) -> None:
         return
 
     other_node_ids = {node["id"] for node in status["nodes"] if node["online"]} - {this_node_id}
-    pause_file = await tree.read_file(cluster, MAINTENANCE_WINDOW)
+    pause_file = await tree.read_file(cluster, HA_PAUSE)
     is_paused = bool(pause_file.revision)
     ha_guests = await tree.read_ha_guests(cluster)
 

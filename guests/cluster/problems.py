@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from clusterd.control.hints import after_quorum
 from clusterd.host.extensions import ProblemSource
-from clusterd.paths import MAINTENANCE_WINDOW, UNPROTECTED_GUESTS
+from clusterd.paths import HA_PAUSE, SUSPENDED_HA
 from clusterd.text import format_moment, is_asleep, label_list, suggest_waking
 from guests.cluster.reports import KEY, Report, Trouble, current_reports, decode_report
 from guests.config.guest_file import guest_path, parse_owners
@@ -37,11 +37,11 @@ def list_files(status: Status, vmlist: str) -> list[str]:
     owners = parse_owners(vmlist)
     guest_paths = [guest_path(node, vmid) for vmid, node in sorted(owners.items()) if node in offline]
     if not guest_paths:
-        return [MAINTENANCE_WINDOW, UNPROTECTED_GUESTS]
+        return [HA_PAUSE, SUSPENDED_HA]
 
     from guests.cluster.recovery_nodes import SHARED_FILES  # too slow to import for every `clusterctl status`
 
-    return [MAINTENANCE_WINDOW, UNPROTECTED_GUESTS, *SHARED_FILES, *guest_paths[:_MAX_EXAMINED]]
+    return [HA_PAUSE, SUSPENDED_HA, *SHARED_FILES, *guest_paths[:_MAX_EXAMINED]]
 
 
 def find_problems(status: Status, values: list[StatusValue], files: dict[str, str]) -> list[Problem]:
@@ -54,11 +54,11 @@ def find_problems(status: Status, values: list[StatusValue], files: dict[str, st
     owners = parse_owners(files[".vmlist"])
     problems: list[Problem] = []
 
-    pause = parse_pause(files.get(MAINTENANCE_WINDOW, ""))
+    pause = parse_pause(files.get(HA_PAUSE, ""))
     if pause.seconds:
         problems.append(_pause_problem(status, pause))
 
-    suspended = parse_suspended_ha(files.get(UNPROTECTED_GUESTS, ""))
+    suspended = parse_suspended_ha(files.get(SUSPENDED_HA, ""))
     for vmid, grace_period in sorted(suspended.items()):
         if vmid in owners:
             problems.append(_suspended_problem(status, vmid, grace_period, reports.get(owners[vmid])))

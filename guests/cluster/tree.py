@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterd.client import AsyncClient, ClientError, Conflict, NotFound
 from clusterd.paths import (
+    AFFINITY_RULES,
+    HA_GUESTS,
     HELD_GUESTS,
-    PLACEMENT_RULES,
-    PROTECTED_GUESTS,
     REPLICATION_JOBS,
     STORAGES,
-    UNPROTECTED_GUESTS,
+    SUSPENDED_HA,
     away_path,
     backup_plan_path,
     closing_paths,
@@ -224,7 +224,7 @@ async def read_by_vmid(cluster: AsyncClient, folder: str) -> dict[int, File]:
 
 async def read_ha_guests(cluster: AsyncClient) -> dict[int, HaSettings]:
     """Return VMID -> HA settings, for all HA guests."""
-    files = await read_by_vmid(cluster, PROTECTED_GUESTS)
+    files = await read_by_vmid(cluster, HA_GUESTS)
     ha_guests = {}
     for vmid, file in files.items():
         if ha_settings := parse_ha_settings(file.text, file.revision):
@@ -234,7 +234,7 @@ async def read_ha_guests(cluster: AsyncClient) -> dict[int, HaSettings]:
 
 async def read_rules(cluster: AsyncClient) -> Rules:
     """Return the affinity rules of all guests."""
-    files = await read_by_vmid(cluster, PLACEMENT_RULES)
+    files = await read_by_vmid(cluster, AFFINITY_RULES)
     return Rules({vmid: parse_rule(file.text) for vmid, file in files.items()})
 
 
@@ -287,13 +287,13 @@ async def release(cluster: AsyncClient, vmid: int) -> None:
 async def forget_suspension(cluster: AsyncClient, vmid: int) -> bool:
     """Remove a guest from the list that version 0.4.0 left (config/suspended_ha.py). Return True if it was listed."""
     while True:
-        file = await read_file(cluster, UNPROTECTED_GUESTS)
+        file = await read_file(cluster, SUSPENDED_HA)
         listed = parse_suspended_ha(file.text)
         if listed.pop(vmid, None) is None:
             return False
 
         change = Change()
-        change.write(UNPROTECTED_GUESTS, file, format_suspended_ha(listed))
+        change.write(SUSPENDED_HA, file, format_suspended_ha(listed))
         with suppress(Conflict):
             await change.commit(cluster)
             return True

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from clusterd.paths import PROTECTED_GUESTS
+from clusterd.paths import HA_GUESTS
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.syntax import parse_number
 
@@ -40,7 +40,7 @@ class HaSettings(NamedTuple):
 
 
 def ha_settings_path(vmid: int) -> str:
-    return f"{PROTECTED_GUESTS}/{vmid}"
+    return f"{HA_GUESTS}/{vmid}"
 
 
 def parse_ha_settings(text: str, revision: int = 0) -> HaSettings | None:

@@ -52,26 +52,26 @@ def location_of(storage: Storage) -> str:
     return resolve_location(prefix + storage.location)
 
 
-def is_dangerous(place: str) -> bool:
+def is_dangerous(location: str) -> bool:
     """Return True for a directory of the system or of root, and for any path that contains a hidden directory.
 
     Volumes are unsafe there: either the host's own programs read files from such a directory, or any user can write
     to it.
     """
-    path = PurePath(place)
+    path = PurePath(location)
     root_home = pwd.getpwuid(0).pw_dir
 
-    is_standard = bool(_STANDARD.match(place)) and not _FOR_DATA.match(place)
+    is_standard = bool(_STANDARD.match(location)) and not _FOR_DATA.match(location)
     is_in_root_home = root_home != "/" and path.is_relative_to(root_home)
     is_hidden = any(part[0] == "." for part in path.parts)
     return is_standard or is_in_root_home or is_hidden
 
 
-def advise(place: str) -> str:
+def advise(location: str) -> str:
     """Return a hint for a storage location that is not in the allow list."""
-    if is_dangerous(place):
+    if is_dangerous(location):
         return "that is a system directory: choose another one in storage.cfg"
-    return f"clusterctl storage allow {shlex.quote(place)}"
+    return f"clusterctl storage allow {shlex.quote(location)}"
 
 
 def read_allowed(path: Path) -> list[str]:
@@ -86,6 +86,6 @@ def read_allowed(path: Path) -> list[str]:
     return [line for line in lines if _LOCATION.fullmatch(line)]
 
 
-def write_allowed(path: Path, places: Iterable[str]) -> None:
+def write_allowed(path: Path, locations: Iterable[str]) -> None:
     """Replace the allow list file, and flush it to disk. Raises OSError."""
-    write_list(path, _COMMENT, places)
+    write_list(path, _COMMENT, locations)

@@ -17,7 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from clusterd.client import ClientError, Conflict, NoDaemon, NoQuorum
-from clusterd.paths import HELD_GUESTS, MAINTENANCE_WINDOW, NODES_FOLDER, PROTECTED_GUESTS, REPLICATION_JOBS
+from clusterd.paths import HA_GUESTS, HA_PAUSE, HELD_GUESTS, NODES_FOLDER, REPLICATION_JOBS
 from clusterd.text import is_asleep, join_first
 from guests.cluster import reports, tree
 from guests.cluster.overview import find_other_manager, read_reports
@@ -128,7 +128,7 @@ class Supervisor:
             group.create_task(inspector.follow_addresses())
             group.create_task(backups.follow_plans(host))
             group.create_task(_forever(partial(cluster_shutdown.follow, host)))
-            for path in (NODES_FOLDER, PROTECTED_GUESTS, HELD_GUESTS, MAINTENANCE_WINDOW, REPLICATION_JOBS):
+            for path in (NODES_FOLDER, HA_GUESTS, HELD_GUESTS, HA_PAUSE, REPLICATION_JOBS):
                 group.create_task(_forever(partial(self._follow_files, path)))
 
             while True:

@@ -18,10 +18,10 @@ from clusterd.config import held_guests, storage_file
 from clusterd.config.joining_guests import MAX_DISKS, MAX_GUESTS, PLACEHOLDER, digest_of
 from clusterd.config.section_file import Section, parse_sections
 from clusterd.paths import (
+    AFFINITY_RULES,
     BACKUP_PLANS,
+    HA_GUESTS,
     HELD_GUESTS,
-    PLACEMENT_RULES,
-    PROTECTED_GUESTS,
     REPLICATION_JOBS,
     STORAGE_SECRETS,
     STORAGES,
@@ -33,7 +33,7 @@ from clusterd.state import old_cluster
 from clusterd.state.node_paths import NodePaths
 from clusterd.text import join_first
 
-_STAYING = PROTECTED_GUESTS, PLACEMENT_RULES, BACKUP_PLANS
+_STAYING = HA_GUESTS, AFFINITY_RULES, BACKUP_PLANS
 _RELATED = re.compile(
     rf"{STORAGES}|{REPLICATION_JOBS}|({'|'.join(_STAYING)}|{HELD_GUESTS}|firewall|priv/storage)/[^/]+"
 )
@@ -109,7 +109,7 @@ def read_belongings(paths: NodePaths, names: Collection[str]) -> Belongings:
         for name, section in {section.name: section for section in (*implied, *listed)}.items()
         if any(storage_file.is_for(section, node) for node in names)
     }
-    marks = {number: files.get(f"{PROTECTED_GUESTS}/{number}", b"") for number in guests}
+    marks = {number: files.get(f"{HA_GUESTS}/{number}", b"") for number in guests}
     jobs = parse_sections(files.get(REPLICATION_JOBS, b"").decode(errors="replace"))
     left = [*map(firewall_path, guests), *(f"{folder}/{number}" for number in guests for folder in _STAYING)]
     left += [path for path in files if path.removeprefix(f"{STORAGE_SECRETS}/").rpartition(".")[0] in storages]

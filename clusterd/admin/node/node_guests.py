@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from clusterd.admin.shared.report import Report
 from clusterd.client import Client, ClientError, Failed, NotFound
 from clusterd.host import extensions
-from clusterd.paths import PROTECTED_GUESTS, STORAGES, moving_lease
+from clusterd.paths import HA_GUESTS, STORAGES, moving_lease
 from clusterd.text import label_list
 
 if TYPE_CHECKING:
@@ -65,10 +65,10 @@ def find_protected(client: Client) -> dict[int, str]:
     """
     client.files([STORAGES], linearizable=True)
     try:
-        marks = {entry["path"] for entry in client.ls(PROTECTED_GUESTS)["entries"] if entry["size"]}
+        marks = {entry["path"] for entry in client.ls(HA_GUESTS)["entries"] if entry["size"]}
     except NotFound:
         return {}
-    return {vmid: node for vmid, node in _read_owners(client).items() if f"{PROTECTED_GUESTS}/{vmid}" in marks}
+    return {vmid: node for vmid, node in _read_owners(client).items() if f"{HA_GUESTS}/{vmid}" in marks}
 
 
 def find_dependent(client: Client, node: str) -> list[int]:

@@ -16,7 +16,7 @@ from clusterd.config import amend
 from clusterd.jobs import certificate_renewal
 from clusterd.jobs.config_edit import Reconfigured
 from clusterd.paths import (
-    PLACEMENT_RULES,
+    AFFINITY_RULES,
     PRIVATE_FOLDER,
     RENAMING,
     REPLICATION_JOBS,
@@ -140,7 +140,7 @@ def _replace_mentions(client: Client, old: str, new: str, report: Report) -> Non
     """Replace the node's name in storages, replication jobs and the placement rules of guests."""
     keys = {STORAGES: rb"nodes", REPLICATION_JOBS: rb"source|target"}
     with contextlib.suppress(NotFound):
-        keys |= {one["path"]: rb"nodes:" for one in client.ls(PLACEMENT_RULES)["entries"] if one["type"] == "file"}
+        keys |= {one["path"]: rb"nodes:" for one in client.ls(AFFINITY_RULES)["entries"] if one["type"] == "file"}
     name = re.compile(rb"(?<![^\s,])%b(?![^\s,])" % re.escape(old.encode()))
     for path, key in keys.items():
         for file in client.files([path], linearizable=True)["files"]:

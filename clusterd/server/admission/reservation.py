@@ -23,7 +23,7 @@ from clusterd.config.section_file import Section
 from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningGuest, JoiningHost
 from clusterd.control.responses.cluster import JoinProblem
-from clusterd.paths import PROTECTED_GUESTS, STORAGES, away_path, backup_plan_path, hold_path, node_folder, rule_path
+from clusterd.paths import HA_GUESTS, STORAGES, away_path, backup_plan_path, hold_path, node_folder, rule_path
 
 
 class Reserved(NamedTuple):
@@ -83,7 +83,7 @@ def _add_guests(plan: Reservation, state: TreeState, host: JoiningHost, earlier:
         elif data is None or digest_of(data) != guest.digest:
             is_same = bool({*guest.disks} & {*storage_file.identify_shared_disks(_read(state, other.path), storages)})
             plan.problems.append(_describe_clash(host.name, guest, path, other, is_same, next(free)))
-        if (path in paths or entry is not None) and _is_file(state, mark := f"{PROTECTED_GUESTS}/{guest.id}"):
+        if (path in paths or entry is not None) and _is_file(state, mark := f"{HA_GUESTS}/{guest.id}"):
             # The mark may name the host's new id. Another node would then start the guest while the host is away.
             plan.parts.append(Part(op="rm", path=mark))
             plan.warnings.append(

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from clusterd.client import ClientError, Conflict, NoQuorum
 from clusterd.host.waiting import Deadline
-from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.paths import HA_PAUSE
 from guests.cluster import tree
 from guests.config.ha_pause import parse_pause
 from guests.config.ha_settings import HaSettings, ha_settings_path
@@ -84,7 +84,7 @@ async def read_plans(host: Host) -> None:
     """Bring `host.planned` up to date with this node's tree and daemon."""
     asked = boot_time()
     status = await host.cluster.status()
-    pause_file = await tree.read_file(host.cluster, MAINTENANCE_WINDOW)
+    pause_file = await tree.read_file(host.cluster, HA_PAUSE)
 
     absent = [node["id"] for node in status["nodes"] if not node["online"]]
     planned = host.planned.with_pause(pause_file.revision, parse_pause(pause_file.text).seconds, asked, absent)
@@ -98,7 +98,7 @@ async def end_pause(host: Host) -> None:
     if not host.planned.is_overdue(boot_time()):
         return
     with suppress(ClientError):
-        await host.cluster.transaction([{"op": "rm", "path": MAINTENANCE_WINDOW, "revision": host.planned.revision}])
+        await host.cluster.transaction([{"op": "rm", "path": HA_PAUSE, "revision": host.planned.revision}])
         await host.cluster.write_log("HA has resumed: the pause is over", tag="clusterd-guests")
 
 

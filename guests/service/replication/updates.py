@@ -34,7 +34,7 @@ from guests.service.replication.replica_store import Replica
 from guests.service.storage.linked_clones import require_no_clones
 from guests.service.transfer import connections, dirty_bitmaps
 from guests.service.transfer.disk_transfer import Sender, export_disks, read_sizes
-from guests.service.transfer.incremental import estimate, has_room, send_changes
+from guests.service.transfer.incremental import estimate, has_space, send_changes
 from guests.service.transfer.offer import Offer
 from guests.service.transfer.raw_disk_stamps import record_unchanged, track_unchanged
 
@@ -149,7 +149,7 @@ async def _read_usable_generations(
     # Without space for the changed blocks, the whole disks are sent.
     for volume in local.values():
         for generation, size in list(usable.items()):
-            if not await asyncio.to_thread(has_room, host, volume, size):
+            if not await asyncio.to_thread(has_space, host, volume, size):
                 del usable[generation]
     return usable
 
@@ -246,7 +246,7 @@ async def _choose_base(
 
     base = replica.generation
     for volume in local.values():
-        if not await asyncio.to_thread(has_room, host, volume, generations.get(base, 0)):
+        if not await asyncio.to_thread(has_space, host, volume, generations.get(base, 0)):
             base = ""
     return base
 

@@ -29,7 +29,7 @@ _SMALL_REST = 4 << 20  # changed bytes that are not worth another round
 _MAX_REST = 64 << 20  # changed bytes that may be left for the guest's pause
 
 
-def has_room(host: Host, volume: Volume, size: int) -> bool:
+def has_space(host: Host, volume: Volume, size: int) -> bool:
     """Return True if a temporary image for a volume has space for twice `size` bytes. This call blocks."""
     scratch = host.volumes.scratch(volume, "delta")
     return host.volumes.free_space(scratch) >= 2 * size + _SPARE
@@ -70,7 +70,7 @@ async def send_changes(
     needed = await estimate(host, local, counts)
     for key, size in read_sizes(instance, local).items():
         volume = local[key]
-        if not await asyncio.to_thread(has_room, host, volume, needed):
+        if not await asyncio.to_thread(has_space, host, volume, needed):
             location = host.volumes.path(host.volumes.scratch(volume, "delta")).parent
             raise LimitExceeded(f"{location} has no space for {format_size(needed)} of changed blocks")
         await _add_delta(host, instance, key, host.volumes.scratch(volume, "changes"), size)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from clusterd.paths import MAINTENANCE_WINDOW, hold_path, maintenance_path, rule_path
+from clusterd.paths import HA_PAUSE, hold_path, maintenance_path, rule_path
 from guests.admin import evacuation, ha
 from guests.admin.ha_status import read_ha_status
 from guests.admin.session import Session
@@ -48,7 +48,7 @@ CASES: dict[str, tuple[Callable[[Rack], object], str, list[str]]] = {
     "stopped": (lambda rack: rack.n1.call(power.stop), "manual", ["n2", "n3"]),
     "unneeded replication job": (lambda rack: rack.add_job("n2"), "manual", ["n2", "n3"]),
     "on hold": (lambda rack: rack.put(hold_path(100), "held"), "manual", ["n2", "n3"]),
-    "paused": (lambda rack: rack.put(MAINTENANCE_WINDOW, HaPause(600, 1000).text), "paused", ["n2", "n3"]),
+    "paused": (lambda rack: rack.put(HA_PAUSE, HaPause(600, 1000).text), "paused", ["n2", "n3"]),
 }
 
 

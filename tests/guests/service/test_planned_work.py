@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from clusterd.client import Conflict, Failed, NoDaemon, NoQuorum, OutcomeUnknown
-from clusterd.paths import MAINTENANCE_WINDOW
+from clusterd.paths import HA_PAUSE
 from guests.admin import evacuation, ha_pause, planned_restart
 from guests.admin.planned_restart import check_other_guests
 from guests.admin.session import Session
@@ -49,7 +49,7 @@ def plan_restart(rack: Rack) -> None:
 
 
 def begin_pause(rack: Rack, seconds: int) -> None:
-    rack.put(MAINTENANCE_WINDOW, HaPause(seconds, 0).text)
+    rack.put(HA_PAUSE, HaPause(seconds, 0).text)
     assert update_fencer(rack.n1) == {"pending": []}
 
 
@@ -256,13 +256,13 @@ def test_a_window_ends_by_itself_although_the_service_restarts(rack: Rack) -> No
     rack.n1.run(reattach.adopt(rack.n1.host))
     supervise(rack.n1)
     rack.wait(9)
-    assert rack.mark().relaxed and MAINTENANCE_WINDOW in rack.cluster.tree
+    assert rack.mark().relaxed and HA_PAUSE in rack.cluster.tree
     rack.wait(2)
-    assert rack.mark() == HaSettings(10, 1) and MAINTENANCE_WINDOW not in rack.cluster.tree
+    assert rack.mark() == HaSettings(10, 1) and HA_PAUSE not in rack.cluster.tree
 
 
 def test_a_window_counts_from_before_it_was_read(rack: Rack) -> None:
-    rack.put(MAINTENANCE_WINDOW, HaPause(20, 0).text)
+    rack.put(HA_PAUSE, HaPause(20, 0).text)
     rack.n1.daemon.hooks["status"] = lambda: setattr(rack.clock, "now", rack.clock.now + 21)
     rack.n1.run(planned_work.read_plans(rack.n1.host))
     assert rack.n1.host.planned.is_overdue(boot_time())

@@ -16,7 +16,7 @@ from clusterd.admin.shared.node_lookup import find_node
 from clusterd.host import wake_on_lan
 from clusterd.jobs import config_edit
 from clusterd.lab import layout, process
-from clusterd.paths import PROTECTED_GUESTS, guests_folder, node_config_path, node_folder
+from clusterd.paths import HA_GUESTS, guests_folder, node_config_path, node_folder
 from tests.harness import networks
 from tests.harness.cluster import Cluster, Writer, check_written, clusterctl
 from tests.harness.examples import command_lines, example
@@ -135,8 +135,8 @@ def test_the_arbiter_counts_toward_the_three_votes_of_protected_guests(lab: Lab)
     with cluster.client(1) as client:
         client.mkdir(guests_folder("n1"), parents=True)
         client.put(f"{guests_folder('n1')}/100.conf", b"cores: 1\n")
-        client.mkdir(PROTECTED_GUESTS, parents=True)
-        client.put(f"{PROTECTED_GUESTS}/100", b"patience: 10\nnode: 0\n")
+        client.mkdir(HA_GUESTS, parents=True)
+        client.put(f"{HA_GUESTS}/100", b"patience: 10\nnode: 0\n")
     succeed(cluster, "node sleep n3")
     status, answer = run(cluster, "node sleep n2 --yes")
     assert status == 6 and "ha remove 100" in answer["error"]["hint"]

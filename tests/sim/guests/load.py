@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING
 
-from clusterd.paths import MAINTENANCE_WINDOW, maintenance_path, sleep_path
+from clusterd.paths import HA_PAUSE, maintenance_path, sleep_path
 from guests.config.ha_pause import HaPause
 from tests.sim.clock import Clock
 from tests.sim.guests.machine import SPEED, TICK, Machine
@@ -163,7 +163,7 @@ class Guests:
     def set_maintenance(self, node: NodeId, seconds: int, then: Then | None = None) -> None:
         """Open or replace the cluster's maintenance window on a node. 0 seconds close it."""
         self._log(f"maintenance for {seconds} s is requested at node {node}")
-        self._write(node, MAINTENANCE_WINDOW, HaPause(seconds, 0).text if seconds else "", then)
+        self._write(node, HA_PAUSE, HaPause(seconds, 0).text if seconds else "", then)
 
     def _write(self, node: NodeId, path: str, text: str, then: Then | None) -> None:
         self.services[node].run(0, self.services[node].write(path, text), then)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from cfs.tree.operations import ID_BYTES, Flag, Kind, Operation
 from cfs.tree.state import TreeState
 from clusterd.control.codes import STOP_RANK_KEY
-from clusterd.paths import MAINTENANCE_WINDOW, closing_paths
+from clusterd.paths import HA_PAUSE, closing_paths
 from guests.config.guest_file import guest_path
 from guests.config.ha_pause import parse_pause
 from guests.config.ha_settings import HaSettings, ha_settings_path, parse_ha_settings
@@ -141,7 +141,7 @@ class Service:
         if not status["quorum"]["quorate"]:
             return
         if ring and machine.planned.is_overdue(now):
-            self.run(0, self._send(self._new(Kind.DELETE, MAINTENANCE_WINDOW, condition=machine.planned.revision)))
+            self.run(0, self._send(self._new(Kind.DELETE, HA_PAUSE, condition=machine.planned.revision)))
         candidates = [str(node) for node in status["quorum"]["members"]]
         others = [str(node) for node in self._nodes if node != self._me]
         for guest in filter(None, map(self.find, sorted(set(self._vmids) - self._busy))):
@@ -283,7 +283,7 @@ class Service:
         status, machine = self._machine.status(), self._machine
         if status is None or self._tree() is None:
             return
-        text, revision = self._file(MAINTENANCE_WINDOW)
+        text, revision = self._file(HA_PAUSE)
         absent = [node["id"] for node in status["nodes"] if node["id"] not in status["quorum"]["members"]]
         machine.planned = machine.planned.with_pause(revision, parse_pause(text).seconds, machine.now(), absent)
         if machine.majority_ring():

@@ -17,7 +17,7 @@ from clusterd.config.amend import Edit
 from clusterd.config.change_plan import plan_change
 from clusterd.config.sleep_plan import step_to_sleep
 from clusterd.health.problems import NodeReport, restart_problems
-from clusterd.paths import PROTECTED_GUESTS, sleep_path
+from clusterd.paths import HA_GUESTS, sleep_path
 from tests.clusterd.fake import CONFIG
 
 Captured = pytest.CaptureFixture[str]
@@ -96,8 +96,8 @@ def guests(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def protect(client: Client, vmid: int) -> None:
-    client.mkdir(PROTECTED_GUESTS, parents=True)
-    client.put(f"{PROTECTED_GUESTS}/{vmid}", b"patience: 10\nnode: 0\n")
+    client.mkdir(HA_GUESTS, parents=True)
+    client.put(f"{HA_GUESTS}/{vmid}", b"patience: 10\nnode: 0\n")
 
 
 @pytest.mark.usefixtures("guests")
@@ -125,7 +125,7 @@ def test_the_refusal_names_a_sleeping_node_that_must_unprotect_its_guest(
 def test_a_mark_that_unprotect_cannot_remove_prevents_no_sleep(client: Client) -> None:
     """It has no guest, or is empty. Either way it protects nothing."""
     protect(client, 102)
-    client.put(f"{PROTECTED_GUESTS}/101", b"")
+    client.put(f"{HA_GUESTS}/101", b"")
     assert run(client, "sleep", "n2", "--dry-run") == 0
 
 
