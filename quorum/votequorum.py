@@ -479,7 +479,7 @@ class Votequorum(Service):
     def on_promise(self, peer: NodeId, ring_id: RingId, sent_at: float, now: float) -> None:
         """Renew the lease with the answer of a member of `ring_id` that has given up its own verdict.
 
-        The peer has promised to form no ring without this node for T_excl (clusterd/node/standby.py).
+        The peer has promised to form no ring without this node for T_excl (clusterd/node/lame_duck.py).
 
         sent_at: when this node asked for the promise.
         """

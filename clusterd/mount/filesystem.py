@@ -18,7 +18,7 @@ from functools import partial
 from typing import IO, Any
 
 from cfs.node_status.special_files import SPECIAL_FILES
-from clusterd.mount import attributes, content, listing, names, snapshot
+from clusterd.mount import attributes, content, listing, names, saved_state
 from clusterd.mount.context import Core, Handler
 from clusterd.mount.events import Failure, Notice, Output, Released
 from clusterd.mount.fuse import replies, requests
@@ -259,12 +259,12 @@ class FileSystem:
     def save(self, file: IO[bytes]) -> None:
         """Write the state to a file, for the next process. `can_save` must be True."""
         assert self.can_save()
-        snapshot.save(self, file)
+        saved_state.save(self, file)
 
     def restore(self, file: IO[bytes]) -> None:
-        """Continue with the state of a previous process. Call `resume` afterwards. Raises snapshot.Unreadable."""
+        """Continue with the state of a previous process. Call `resume` afterwards. Raises saved_state.Unreadable."""
         core = self._core
-        snapshot.restore(self, file)
+        saved_state.restore(self, file)
         core.ownership.update(core.mirror.mark, core.ownership.writable)
         core.drafts.start_timer()
         self._modes = [node.number for node in core.nodes.all_nodes()]  # some may not have reached the kernel

@@ -1,6 +1,6 @@
 """Passes a mounted file system to the next clusterd-mount, so that bind mounts and open files stay valid.
 
-Two descriptors are passed: the connection to the kernel, and a file in memory with the state (snapshot.py). systemd
+Two descriptors are passed: the connection to the kernel, and a file in memory with the state (saved_state.py). systemd
 keeps them in its descriptor store (sd_notify(3), FDSTORE). Without systemd, the process executes the installed program
 in its own place. The kernel queues new requests meanwhile.
 
@@ -25,7 +25,7 @@ from clusterd.host.kernel import create_memory_file
 from clusterd.host.mount_table import FLOOR
 from clusterd.host.systemd import Notifier
 from clusterd.mount import mounting
-from clusterd.mount.snapshot import Unreadable
+from clusterd.mount.saved_state import Unreadable
 from transport.core import Log
 
 HANDED_OVER = 75

@@ -15,7 +15,7 @@ STOP = 7
 TIMEOUTS = 9
 """The channel on which the members choose their timeouts (timeouts.py)."""
 DEVICE, STANDBY = 0, -1
-"""The places of the quorum device and of standby.py among the services. They send no messages on the ring."""
+"""The places of the quorum device and of lame_duck.py among the services. They send no messages on the ring."""
 
 
 class Outbox:

@@ -2,7 +2,7 @@
 
 In a two-node cluster, both members must store each write. So a running node with a failed disk blocks the other node,
 although a crashed node would not. The node therefore *gives way*: it gives up its quorum and the arbiter's vote, and
-forms a ring of its own. The other nodes see an ordinary node failure, but keep their verdicts (standby.py).
+forms a ring of its own. The other nodes see an ordinary node failure, but keep their verdicts (lame_duck.py).
 Giving way requires no disk write. For the rules, see docs/internals/store-protocol.md, "Stepping down".
 
 A node that gives way loses its locks and protected guests. So it gives way only if the other nodes could then write. It
@@ -24,7 +24,7 @@ from cfs.events import DiskState
 from cfs.log.durability import SLOW, STALL_TIMEOUT
 from clusterd.node.device import NodeDevice
 from clusterd.node.disk_answers import DiskAnswers
-from clusterd.node.standby import Standby
+from clusterd.node.lame_duck import Standby
 from clusterd.reconfig.context import NodeContext
 from transport.events import PeerMessage
 from transport.ids import NodeId

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cfs.replica import Replica
 from clusterd.node.channels import Outbox
-from clusterd.node.standby import LONGEST
+from clusterd.node.lame_duck import LONGEST
 from transport.core import earliest
 from transport.ids import RingId
 from transport.totem.srp import Srp
@@ -15,7 +15,7 @@ OUTCOMES_WAIT = 0.05
 """Maximum seconds to wait for the outcomes of pending writes. They usually arrive within milliseconds, and leaving
 takes less than 0.1 s in total."""
 LEAVE_TIMEOUT = GOODBYE_WAIT + LONGEST
-"""Maximum seconds until the process may exit, if the other members have to wait for the arbiter (standby.py)."""
+"""Maximum seconds until the process may exit, if the other members have to wait for the arbiter (lame_duck.py)."""
 
 
 class RingLeave:

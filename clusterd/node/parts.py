@@ -15,10 +15,10 @@ from clusterd.node.device import NodeDevice
 from clusterd.node.events import NodeEvent
 from clusterd.node.give_way import GiveWay
 from clusterd.node.housekeeping import Housekeeping
+from clusterd.node.lame_duck import Standby
 from clusterd.node.restored_snapshot import SnapshotDetector, SnapshotRestored
 from clusterd.node.shutdown import Shutdown
 from clusterd.node.sleep import Sleep
-from clusterd.node.standby import Standby
 from clusterd.node.timeouts import Timeouts
 from clusterd.node.tolerance import TolerancePredictor
 from clusterd.reconfig.active_config import ConfigApplied

@@ -20,9 +20,9 @@ from cfs.events import Claim, Outcome, StatusChanged, TreeChanged, TreeReplaced
 from clusterd.node.channels import CONFIG, GROUPS, QUORUM, STOP, STORE, SYNC
 from clusterd.node.give_way import FIRST_BYTE as NOTICE
 from clusterd.node.housekeeping import concerns_housekeeping
+from clusterd.node.lame_duck import FIRST_BYTE as STANDBY
 from clusterd.node.parts import Parts
 from clusterd.node.shutdown import FIRST_BYTE as SHUTDOWN
-from clusterd.node.standby import FIRST_BYTE as STANDBY
 from clusterd.node.timeouts import FIRST_BYTE as CHOICE
 from clusterd.reconfig.active_config import ConfigApplied
 from clusterd.reconfig.agreement import ChangeConcluded

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant
 
-STANDBY = "clusterd/node/standby.py"
+STANDBY = "clusterd/node/lame_duck.py"
 NODE = "clusterd/node/node.py"
 DEVICE = "clusterd/node/device.py"
 VOTEQUORUM = "quorum/votequorum.py"
@@ -360,6 +360,6 @@ MUTANTS: list[Mutant] = [
         "self._held.paused and",
         "L9",
         "A program never gets the answer to a change that was in progress.",
-        harness="test:clusterd/mount/test_snapshot.py::test_nothing_is_saved_while_a_change_is_in_progress",
+        harness="test:clusterd/mount/test_saved_state.py::test_nothing_is_saved_while_a_change_is_in_progress",
     ),
 ]

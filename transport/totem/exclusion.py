@@ -2,7 +2,7 @@
 
 A node's quorum lease is renewed by acknowledgements from other nodes, called *echoes*. Node Q sends an echo to node X
 by forwarding a token or commit token of a ring that contains X, or by sending X a pong with the ring id, or a promise
-(clusterd/node/standby.py).
+(clusterd/node/lame_duck.py).
 
 T_excl is the exclusion time. X's lease ends at most 0.8 * T_excl after X sent the message that Q acknowledged. After
 its last echo to X, Q waits for T_excl before it installs a ring without X. By then, X's lease has expired. Q need not

@@ -1,4 +1,4 @@
-"""Takes over the programs' connections from clusterd-compat (see handover.py), and serves them.
+"""Takes over the programs' connections from clusterd-compat (see listener_protocol.py), and serves them.
 
 When a program is refused or disconnected, the reason is logged. A program that keeps retrying is logged once per hour.
 """
@@ -17,7 +17,7 @@ from pathlib import Path
 
 from clusterd.auth.credentials import peer_of
 from clusterd.compat.ipc.connection import Connection
-from clusterd.compat.ipc.handover import FILES, MAX_SIZE, Answer, Kind, Request, private_socket
+from clusterd.compat.ipc.listener_protocol import FILES, MAX_SIZE, Answer, Kind, Request, private_socket
 from clusterd.compat.programs import CompatServices, Refusal
 from clusterd.control import sockets
 from clusterd.server.connections.time_budget import TimeBudget

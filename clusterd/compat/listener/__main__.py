@@ -1,7 +1,7 @@
 """clusterd-compat: accepts connections from programs written for corosync or pmxcfs, and passes them to clusterd.
 
 It listens on libqb's socket names, which exist once per network namespace. clusterd does all further work (see
-clusterd/compat/ipc/handover.py).
+clusterd/compat/ipc/listener_protocol.py).
 
 It must run as root for two reasons. Pacemaker accepts only a server that runs as root, and each program must be made
 the owner of its shared files in /dev/shm. The only capability that it needs is CAP_CHOWN.

@@ -7,7 +7,7 @@ import errno
 import socket
 from collections.abc import Callable, Sequence
 
-from clusterd.compat.ipc.handover import Answer, Kind, Request, private_socket
+from clusterd.compat.ipc.listener_protocol import Answer, Kind, Request, private_socket
 from clusterd.control import sockets
 from transport.core import Log
 from transport.errors import WireError

@@ -14,7 +14,7 @@ import struct
 from collections.abc import Iterable
 from dataclasses import replace
 
-from clusterd.compat.ipc.handover import Answer, Kind, Request
+from clusterd.compat.ipc.listener_protocol import Answer, Kind, Request
 from clusterd.compat.ipc.ring_files import ring_names
 from clusterd.compat.listener.daemon_link import DaemonLink
 from clusterd.compat.listener.shared_files import SharedFiles

@@ -348,7 +348,7 @@ def test_a_crash_gives_errors_and_a_new_mount(host: NamespaceHost) -> None:
 
 
 def test_a_version_that_cannot_read_the_state_mounts_again(host: NamespaceHost, override: None) -> None:
-    program = "from clusterd.mount import snapshot, __main__; snapshot.FORMAT += 1; __main__.main()"
+    program = "from clusterd.mount import saved_state, __main__; saved_state.FORMAT += 1; __main__.main()"
     change_unit(host, f'ExecStart=\nExecStart={PROGRAM}/bin/python -c "{program}"')
     host.run("systemctl", "restart", MOUNT)
     assert host.run("cat", "/etc/pve/trial/fixed").stdout == bystander.TEXT

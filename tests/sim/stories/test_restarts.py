@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from clusterd.node.lame_duck import LONGEST
 from clusterd.node.leave import GOODBYE_WAIT
-from clusterd.node.standby import LONGEST
 from tests.sim.arbiter.setup import COROSYNC, ArbiterSetup
 from tests.sim.build import CONFIG
 from tests.sim.config_text import Draft

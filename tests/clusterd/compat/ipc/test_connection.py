@@ -19,7 +19,7 @@ import pytest
 
 from clusterd.auth.credentials import Peer
 from clusterd.compat.ipc import connection, server
-from clusterd.compat.ipc.handover import Kind, Request, private_socket
+from clusterd.compat.ipc.listener_protocol import Kind, Request, private_socket
 from clusterd.compat.listener import handshake
 from clusterd.compat.service import Credentials
 from tests.clusterd.compat.ipc.libqb import LibqbClient

@@ -1,6 +1,6 @@
-"""A new process continues the mount of the previous one (clusterd/mount/snapshot.py).
+"""A new process continues the mount of the previous one (clusterd/mount/saved_state.py).
 
-`python -m tests.clusterd.mount.test_snapshot` writes the vector of a new FORMAT.
+`python -m tests.clusterd.mount.test_saved_state` writes the vector of a new FORMAT.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from pathlib import Path
 
 import pytest
 
-from clusterd.mount import snapshot
+from clusterd.mount import saved_state
 from clusterd.mount.filesystem import FileSystem
-from clusterd.mount.snapshot import FORMAT, KEPT, Unreadable
+from clusterd.mount.saved_state import FORMAT, KEPT, Unreadable
 from tests.cfs.building import mkdir, put
 from tests.clusterd.mount.daemon import Mount, Store
 from tests.clusterd.mount.test_drafts import DRAFT, draft, set_quorum
 from tests.clusterd.mount.test_filesystem import ME, OTHER, begun, refused
 
-VECTOR = Path(__file__).parents[2] / "vectors" / f"mount_snapshot_{FORMAT}.bin"
+VECTOR = Path(__file__).parents[2] / "vectors" / f"mount_saved_state_{FORMAT}.bin"
 NOT_KEPT = {
     "": "_daemon_absent _replacing _modes _growing _waiting",
     "_core": "caller clock show connected out batches changes fetches listings renames",
@@ -166,7 +166,7 @@ def test_a_snapshot_that_is_not_understood_changes_nothing(store: Store, damage:
     mount, _ = keep_busy(store)
     system = FileSystem(0, None, mount, int)
     with pytest.raises(Unreadable):
-        snapshot.restore(system, io.BytesIO(damage(mount.snapshot())))
+        saved_state.restore(system, io.BytesIO(damage(mount.snapshot())))
     assert (system.mark, system._core.directories) == (None, {})
 
 
