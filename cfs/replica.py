@@ -410,7 +410,7 @@ class Replica(ReplicaView):
             replaced = self._store.on_replaced(error)
             if replaced:
                 reason = "recovered from a damaged store" if recovered else "adopted the other nodes' history"
-                self._events.append(TreeReplaced(reason, before.revision, before.snapshot()))
+                self._events.append(TreeReplaced(reason, before.revision, before.copy_entries()))
                 self._pending.on_tree_replaced(self.state)
             if recovered:
                 self._session.report_again()  # after a slow replacement, the first report was that of a lost store

@@ -33,12 +33,12 @@ class StatusDigests:
 
 
 @dataclass(slots=True)
-class SnapshotStart:
+class FullSyncStart:
     """Starts a full list of the sender's values."""
 
 
 @dataclass(slots=True)
-class SnapshotEnd:
+class FullSyncEnd:
     """Ends the full list of the sender's values. Values that were not in the list have been deleted."""
 
 
@@ -67,7 +67,7 @@ class LogEntries:
     entries: list[bytes]
 
 
-Message = StatusDigests | SnapshotStart | SnapshotEnd | ValueUpdate | LogEntries
+Message = StatusDigests | FullSyncStart | FullSyncEnd | ValueUpdate | LogEntries
 
 
 def encode(message: Message) -> bytes:
@@ -85,7 +85,7 @@ def encode(message: Message) -> bytes:
         for node, (values, log) in sorted(message.rows.items()):
             writer.raw(_ROW.pack(node, values, log))
     else:
-        writer.u8(_BEGIN if isinstance(message, SnapshotStart) else _END)
+        writer.u8(_BEGIN if isinstance(message, FullSyncStart) else _END)
     return writer.done()
 
 
@@ -114,7 +114,7 @@ def decode(data: bytes) -> Message:
             node, values, log = _ROW.unpack(reader.raw(_ROW.size))
             made.rows[node] = (values, log)
     elif kind in (_BEGIN, _END):
-        made = SnapshotStart() if kind == _BEGIN else SnapshotEnd()
+        made = FullSyncStart() if kind == _BEGIN else FullSyncEnd()
     else:
         raise WireError(f"status message: unknown kind {kind}")
     return made

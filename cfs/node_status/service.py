@@ -23,7 +23,7 @@ from dataclasses import dataclass
 
 from cfs.node_status import messages
 from cfs.node_status.cluster_log import ClusterLog, ClusterLogEntry
-from cfs.node_status.messages import LogEntries, Message, SnapshotEnd, SnapshotStart, StatusDigests, ValueUpdate
+from cfs.node_status.messages import FullSyncEnd, FullSyncStart, LogEntries, Message, StatusDigests, ValueUpdate
 from cfs.node_status.metrics import PREFIX, NodeMetrics
 from cfs.node_status.values import MAX_KEYS, NodeValues, StatusValue, check_key
 from transport.core import Log
@@ -104,11 +104,11 @@ class NodeStatus(Service):
         self._new_entries: deque[bytes] = deque()
         self._new_entries_bytes = 0
         self._changed_keys: dict[str, None] = {}
-        self._snapshot: deque[str | SnapshotStart | SnapshotEnd] = deque()
+        self._full_sync: deque[str | FullSyncStart | FullSyncEnd] = deque()
         self._logs_to_send: deque[NodeId] = deque()
         # state of the current exchange of digests
         self._digests_sent = False
-        self._snapshot_sent = False
+        self._full_sync_sent = False
         self._sent_up_to: dict[NodeId, int] = {}  # node -> number of the last log entry sent
         self._barrier_digests: dict[NodeId, tuple[int, int]] = {}  # this node's own digests at the barrier
         self._log_states: dict[
@@ -142,7 +142,7 @@ class NodeStatus(Service):
         self._changed_keys[key] = None
         if len(self._changed_keys) > 2 * MAX_KEYS:  # most of them were deleted before they could be sent
             self._changed_keys.clear()
-            self._schedule_snapshot()
+            self._schedule_full_sync()
         self.has_output = True
 
     def update_value(self, key: str, data: bytes, now: float) -> None:
@@ -198,11 +198,11 @@ class NodeStatus(Service):
 
     def sync_activate(self, states: dict[NodeId, bytes], now: float) -> None:
         """Start an exchange of digests to find out which data each member is missing."""
-        self._snapshot.clear()
+        self._full_sync.clear()
         self._logs_to_send.clear()
         self._sent_up_to.clear()
         self._log_states.clear()
-        self._digests_sent = self._snapshot_sent = False
+        self._digests_sent = self._full_sync_sent = False
         self._drop_old_logs()
         self._barrier_digests = self._current_digests()
         self._digests_due = self._members > 1 and bool(self._barrier_digests)
@@ -239,10 +239,10 @@ class NodeStatus(Service):
             if self._keeps_log(message.node):
                 for entry in self.log.merge_copy(message.node, message.entries):
                     self.events.append(EntryLogged(message.node, entry))
-        elif isinstance(message, SnapshotStart):
-            values.start_snapshot()
-        elif isinstance(message, SnapshotEnd):
-            self.events.extend(ValueChanged(sender, key) for key in values.finish_snapshot())
+        elif isinstance(message, FullSyncStart):
+            values.start_full_sync()
+        elif isinstance(message, FullSyncEnd):
+            self.events.extend(ValueChanged(sender, key) for key in values.finish_full_sync())
 
     def _keeps_log(self, node: NodeId) -> bool:
         """Return True if this node stores cluster log entries from `node`.
@@ -280,8 +280,8 @@ class NodeStatus(Service):
         rows, ours, nothing = message.rows, self._barrier_digests, (0, 0)
         if not self._digests_sent and rows != ours:
             self._digests_due = self.has_output = True
-        if not self._snapshot_sent and rows.get(self.me, nothing)[0] != ours.get(self.me, nothing)[0]:
-            self._schedule_snapshot()
+        if not self._full_sync_sent and rows.get(self.me, nothing)[0] != ours.get(self.me, nothing)[0]:
+            self._schedule_full_sync()
         for node in self._known_nodes():
             states = self._log_states.setdefault(node, {})
             states.setdefault(rows.get(node, nothing)[1], sender)
@@ -291,10 +291,10 @@ class NodeStatus(Service):
                 self._logs_to_send.append(node)
                 self.has_output = True
 
-    def _schedule_snapshot(self) -> None:
-        self._snapshot_sent = True
-        self._snapshot.clear()
-        self._snapshot.append(SnapshotStart())
+    def _schedule_full_sync(self) -> None:
+        self._full_sync_sent = True
+        self._full_sync.clear()
+        self._full_sync.append(FullSyncStart())
         self.has_output = True
 
     # --- to the ring ---------------------------------------------------------------------------------------------
@@ -345,13 +345,13 @@ class NodeStatus(Service):
             line = self.metrics[self.me].latest_line(name)
             if line is not None:
                 return ValueUpdate(name, line.text.encode(), metric=True)
-        while self._snapshot:
-            item = self._snapshot.popleft()
-            if isinstance(item, SnapshotStart):
-                self._snapshot.extend(self.values[self.me].keys())
-                self._snapshot.append(SnapshotEnd())
+        while self._full_sync:
+            item = self._full_sync.popleft()
+            if isinstance(item, FullSyncStart):
+                self._full_sync.extend(self.values[self.me].keys())
+                self._full_sync.append(FullSyncEnd())
                 return item
-            if isinstance(item, SnapshotEnd):
+            if isinstance(item, FullSyncEnd):
                 return item
             value = self.get_value(self.me, item)
             if value is not None:

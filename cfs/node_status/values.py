@@ -105,13 +105,13 @@ class NodeValues:
         self._all[key] = StatusValue(data, self._version, now)
         return True
 
-    def start_snapshot(self) -> None:
+    def start_full_sync(self) -> None:
         """Mark all values as stale, because their node is about to resend all its current values."""
         for value in self._all.values():
             value.stale = True
 
-    def finish_snapshot(self) -> list[str]:
-        """Delete the values that the node has not resent since `start_snapshot`. Return their names."""
+    def finish_full_sync(self) -> list[str]:
+        """Delete the values that the node has not resent since `start_full_sync`. Return their names."""
         deleted = [key for key, value in self._all.items() if value.stale]
         for key in deleted:
             self._remove(key, self._all[key])

@@ -20,7 +20,7 @@ from transport.witness import Stores
 
 @dataclass(frozen=True, slots=True)
 class StoreForecast:
-    """A snapshot of a writable store, used to predict the effect of failures. Equal snapshots give equal predictions.
+    """The state of a writable store, used to predict the effect of failures. Equal states give equal predictions.
 
     stores:       the state of each member's store.
     ready:        the members that have all writes and a working disk.

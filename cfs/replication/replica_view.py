@@ -157,9 +157,9 @@ class ReplicaView(Service):
         return None if sets is None else reported_stores(self._primary, sets)
 
     def forecast(self, held_up: bool = False) -> StoreForecast | None:
-        """Return a snapshot for predicting the effect of node failures; None if writes cannot be committed now.
+        """Return the state for predicting the effect of node failures; None if writes cannot be committed now.
 
-        held_up: if True, return a snapshot even while writes are blocked, provided that a leader has been chosen.
+        held_up: if True, return the state even while writes are blocked, provided that a leader has been chosen.
         """
         primary, stores, sets = self._primary, self.device_stores(), self._voter_sets()
         if stores is None or sets is None or primary.choice is None:

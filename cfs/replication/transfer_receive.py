@@ -118,7 +118,7 @@ class TransferReceiver:
         self._by_digest: dict[bytes, str] = {}
         self._have_pending = start.differing is not None and expects_have(need)
         if self._have_pending:
-            self._entries = state.snapshot()
+            self._entries = state.copy_entries()
             self._bytes = state.data_bytes
 
     @property

@@ -1,4 +1,4 @@
-"""Defines the tree's entries, and the data classes for a snapshot of a TreeState (image) and its changes (delta).
+"""Defines the tree's entries, and the data classes for a copy of a TreeState (image) and its changes (delta).
 
 Entry and StagedUpload objects are never modified, only replaced. An image or a delta can therefore share them with the
 live state, and can safely be passed to another thread.

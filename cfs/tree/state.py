@@ -196,13 +196,13 @@ class TreeState:
             return [entry] if entry.path > after else []
         return [self._tree.entries[found] for found in islice(self._tree.paths_after(path, after, recursive), limit)]
 
-    def snapshot(self) -> EntryTable:
+    def copy_entries(self) -> EntryTable:
         """Return the current entries by path, in constant time. Any thread may use the result."""
         return self._tree.entries.copy()
 
     def all_entries(self) -> Collection[Entry]:
         """Return the current entries, in no particular order. Any thread may use the result."""
-        return self.snapshot().values()
+        return self.copy_entries().values()
 
     def changes_since(self, revision: int, limit: int | None = None) -> list[TreeChange]:
         """Return up to `limit` changes after `revision`, oldest first. Raises Compacted if any are no longer kept."""
@@ -224,7 +224,7 @@ class TreeState:
             index=self.index,
             revision=self._tree.revision,
             limits=self._applier.limits,
-            entries=self.snapshot(),
+            entries=self.copy_entries(),
             outcomes=self._outcomes.copy(),
             staging=dict(self._staging.uploads),
         )

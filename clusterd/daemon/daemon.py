@@ -560,7 +560,7 @@ class Daemon:
 
     def _on_tree_replaced(self, event: TreeReplaced) -> None:
         state = self.node.replica.state
-        self.history.on_tree_replaced(event, state.revision, state.snapshot())
+        self.history.on_tree_replaced(event, state.revision, state.copy_entries())
         self.handlers.local.specials.on_tree_change(event)
         self._arbiter.on_tree_change()
         self.handlers.on_tree_change(replaced=True)

@@ -129,7 +129,7 @@ def change_votes(
         first = next(iter(edits))
         check_node_change(client, edits[first], apply and (lambda edit: apply(edit, first)))
     elif edits:
-        with device_on_standby(client):
+        with device_without_votes(client):
             for count, edit in edits.items():
                 if apply is None:
                     change_config(client, edit)
@@ -138,7 +138,7 @@ def change_votes(
 
 
 @contextmanager
-def device_on_standby(client: Client) -> Iterator[None]:
+def device_without_votes(client: Client) -> Iterator[None]:
     """Set the quorum device's votes to 0 inside the `with` block, so that the nodes' votes can change.
 
     quorum/overlap.py explains why this is necessary. Afterwards, the device's votes are set to match the nodes' new
@@ -171,7 +171,7 @@ def change_device_votes(client: Client, wanted: Callable[[ConfigDraft], int]) ->
 
 
 def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], object] | None = None) -> None:
-    """Dry-run a configuration edit that requires the quorum device to have no votes (see `device_on_standby`).
+    """Dry-run a configuration edit that requires the quorum device to have no votes (see `device_without_votes`).
 
     If the device has votes and they can be lowered, only the lowering is checked, not the edit.
 
@@ -180,7 +180,7 @@ def check_node_change(client: Client, edit: Edit, preview: Callable[[Edit], obje
     Raises ConfigRefused if the nodes refuse the edit.
     """
     if device_section.device_votes(read_draft(client)):
-        with suppress(ConfigRefused):  # as in `device_on_standby`
+        with suppress(ConfigRefused):  # as in `device_without_votes`
             change_config(client, partial(device_section.step_towards, votes=0), dry_run=True)
             return
     (preview or partial(change_config, client, dry_run=True))(edit)

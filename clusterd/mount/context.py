@@ -41,9 +41,9 @@ open do not receive ESTALE, so they may not see the new one until this time has 
 
 @dataclass(slots=True, eq=False)
 class Listing:
-    """A snapshot of a directory's entries, taken when the directory was opened.
+    """A copy of a directory's entries, made when the directory was opened.
 
-    state:   identifies the version of the tree from which the snapshot was taken.
+    state:   identifies the version of the tree from which the copy was made.
     entries: sorted (name, file) pairs. The file is None if the entry is not in the store.
     room:    how many more bytes may be cached in `pages`.
     pages:   cached replies to plain READDIR requests, keyed by (offset, size).

@@ -4,7 +4,7 @@ The reader is usually a later version. The format is a pickle of built-in types 
 can name no other code. Pickle keeps objects shared, so many handles of one file need its content only once.
 
 Attributes and fields are stored by name. One that the writer lacks gets its default. One that the reader lacks makes
-the snapshot unreadable. If the meaning of a field changes, raise FORMAT.
+the saved state unreadable. If the meaning of a field changes, raise FORMAT.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _RECORDS: dict[str, Any] = {
 
 
 class Unreadable(Exception):  # noqa: N818
-    """Raised if a snapshot is incomplete, or comes from a version whose state this one cannot use."""
+    """Raised if a saved state is incomplete, or comes from a version whose state this one cannot use."""
 
 
 def save(system: object, file: IO[bytes]) -> None:
@@ -56,7 +56,7 @@ def save(system: object, file: IO[bytes]) -> None:
 
 
 def restore(system: object, file: IO[bytes]) -> None:
-    """Load a snapshot into a new FileSystem. Raises Unreadable, and then leaves the file system unchanged."""
+    """Load a saved state into a new FileSystem. Raises Unreadable, and then leaves the file system unchanged."""
     try:
         found, parts = _Reader(file).load()
         if found != FORMAT:
@@ -70,7 +70,7 @@ def restore(system: object, file: IO[bytes]) -> None:
 
 
 def build(name: str, values: dict[str, Any]) -> object:
-    """Create a record from its fields. Snapshots refer to this function by its name."""
+    """Create a record from its fields. Saved states refer to this function by its name, but not by its module."""
     kind = _RECORDS[name]
     if kind is not WriteBuffer:
         return kind(**values)

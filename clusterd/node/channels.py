@@ -14,7 +14,7 @@ STOP = 7
 """The channel of requests to stop a node (stop_request.py). No service belongs to it."""
 TIMEOUTS = 9
 """The channel on which the members choose their timeouts (timeouts.py)."""
-DEVICE, STANDBY = 0, -1
+DEVICE, LAME_DUCK = 0, -1
 """The places of the quorum device and of lame_duck.py among the services. They send no messages on the ring."""
 
 

@@ -24,7 +24,7 @@ from cfs.events import DiskState
 from cfs.log.durability import SLOW, STALL_TIMEOUT
 from clusterd.node.device import NodeDevice
 from clusterd.node.disk_answers import DiskAnswers
-from clusterd.node.lame_duck import Standby
+from clusterd.node.lame_duck import LameDuck
 from clusterd.reconfig.context import NodeContext
 from transport.events import PeerMessage
 from transport.ids import NodeId
@@ -89,12 +89,12 @@ class GiveWay:
     """
 
     def __init__(
-        self, context: NodeContext, device: NodeDevice, standby: Standby, would_help: Callable[[], bool], now: float
+        self, context: NodeContext, device: NodeDevice, lame_duck: LameDuck, would_help: Callable[[], bool], now: float
     ) -> None:
         self._context = context
         self._replica, self._endpoint = context.replica, context.endpoint
         self._device = device
-        self._standby = standby
+        self._lame_duck = lame_duck
         self._would_help = would_help
         self._answers = DiskAnswers(context)
         self._absence: _Absence | None = None
@@ -214,7 +214,7 @@ class GiveWay:
             "node: stepping down, so that the other nodes can write: "
             f"this node rejoins once its disk has worked for {self._hold:g} s"
         )
-        self._standby.start(now, delay=self._context.active_config.config.transport.totem.token)
+        self._lame_duck.start(now, delay=self._context.active_config.config.transport.totem.token)
         self._set_away(True, now)
 
     def _on_answer(self, absence: _Absence, kind: int, now: float) -> None:
@@ -233,7 +233,7 @@ class GiveWay:
     def _return(self, reason: str, now: float) -> None:
         self._absence, self._returned_at = None, now
         self._context.log.info(f"node: rejoining the ring: {reason}")
-        self._standby.stop()
+        self._lame_duck.stop()
         self._set_away(False, now)
 
     def _set_away(self, away: bool, now: float) -> None:

@@ -1,8 +1,8 @@
 """Keeps the other members quorate while this node leaves, if they need the arbiter's vote without it (L9).
 
 The arbiter votes for the smaller ring only after it has written its record. Until then, the members that stay depend on
-the lease of their old verdict, which this node would no longer renew. So it *stands by*: it gives up its own verdict
-and the arbiter's vote, leaves the ring, and still answers those members until they have a new verdict.
+the lease of their old verdict, which this node would no longer renew. So it becomes a *lame duck*: it gives up its own
+verdict and the arbiter's vote, leaves the ring, and still answers those members until they have a new verdict.
 
 Each answer is a promise to form no ring without the member for T_excl, like any answer that renews a lease (Q4). If
 this process exits, its successor keeps the promise, because it waits as long after its start
@@ -27,7 +27,7 @@ from transport.ids import NodeId, RingId
 from transport.service import Service
 
 LONGEST = 3.0
-"""Maximum seconds for which a node stands by. Writes wait a little longer (REOPEN_LIMIT in cfs/events.py)."""
+"""Maximum seconds for which a node is a lame duck. Writes wait a little longer (REOPEN_LIMIT in cfs/events.py)."""
 INTERVAL = 0.05
 """Maximum seconds between two offers."""
 FIRST_BYTE = b"\x68"
@@ -36,7 +36,7 @@ _MICROSECONDS = 1e6
 
 
 class Kind(IntEnum):
-    """The messages. The node that stands by sends OFFER, and answers ASK with PROMISE. A member sends ASK or DONE."""
+    """The messages. The lame duck sends OFFER, and answers ASK with PROMISE. A member sends ASK or DONE."""
 
     OFFER = 1
     ASK = 2
@@ -46,7 +46,7 @@ class Kind(IntEnum):
 
 @dataclass(slots=True)
 class _Duty:
-    """The state of this node while it stands by.
+    """The state of this node while it is a lame duck.
 
     ring:    the ring that it has left.
     members: for each member that may still need promises, the time of its last answer.
@@ -58,26 +58,26 @@ class _Duty:
     offer_at: float
 
 
-class Standby(Service):
-    """Both sides of a departure: this node stands by for the others, or carries its verdict while another one does."""
+class LameDuck(Service):
+    """Both sides of a departure: this node is a lame duck, or carries its verdict while another node is one."""
 
     def __init__(self, context: NodeContext, device: NodeDevice) -> None:
         self._context = context
         self._votequorum, self._endpoint = context.votequorum, context.endpoint
         self._device = device
         self._duty: _Duty | None = None
-        self._offers: dict[NodeId, RingId] = {}  # the ring for which each node has last offered to stand by
+        self._offers: dict[NodeId, RingId] = {}  # the ring for which each node has last offered its promises
         self._follows_departure = False  # the current ring needs the arbiter, because members have left on purpose
 
     # -- the node that leaves --------------------------------------------------------------------------------
 
     @property
     def is_active(self) -> bool:
-        """True while this node stands by."""
+        """True while this node is a lame duck."""
         return self._duty is not None
 
     def start(self, now: float, delay: float = 0.0) -> None:
-        """Stand by if the other members need that. Call this just before giving up the verdict and the arbiter's vote.
+        """Become a lame duck if the others need one. Call just before giving up the verdict and the arbiter's vote.
 
         delay: how many seconds the others must wait before they form a ring without this node.
         """

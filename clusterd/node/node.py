@@ -448,7 +448,7 @@ class Node:
         if self._room_wanted and self.group_room():
             self._events.append(GroupRoom())
         srp = self.endpoint.srp
-        self.left = srp.left and not self.parts.standby.is_active
+        self.left = srp.left and not self.parts.lame_duck.is_active
         if self._leave is not None and self._leave.may_leave(srp, self.parts.outbox):
             self._finish_leave(now)
 
@@ -459,7 +459,7 @@ class Node:
     def _finish_leave(self, now: float) -> None:
         self._leave = None
         self.replica.on_left(now)
-        self.parts.standby.start(now)
+        self.parts.lame_duck.start(now)
         self.votequorum.on_leave()
         self.device.set_away(True, now)
         self.router.drain(QUORUM, now)

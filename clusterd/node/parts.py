@@ -10,12 +10,12 @@ from collections import deque
 from cfs.events import Claim, StatusChanged
 from cfs.node_status.service import STORE_STATE_KEY
 from clusterd.node import stop_request, votes_view
-from clusterd.node.channels import CONFIG, DEVICE, GROUPS, QUORUM, STANDBY, STATUS, STORE, TIMEOUTS, Outbox
+from clusterd.node.channels import CONFIG, DEVICE, GROUPS, LAME_DUCK, QUORUM, STATUS, STORE, TIMEOUTS, Outbox
 from clusterd.node.device import NodeDevice
 from clusterd.node.events import NodeEvent
 from clusterd.node.give_way import GiveWay
 from clusterd.node.housekeeping import Housekeeping
-from clusterd.node.lame_duck import Standby
+from clusterd.node.lame_duck import LameDuck
 from clusterd.node.restored_snapshot import SnapshotDetector, SnapshotRestored
 from clusterd.node.shutdown import Shutdown
 from clusterd.node.sleep import Sleep
@@ -64,16 +64,16 @@ class Parts:
         self.timeouts = Timeouts(context, self.reconfig, self.device, prepared, now)
         self.predictor = TolerancePredictor(context)
         self.sleep = Sleep(context, self.reconfig, self.events)
-        self.standby = Standby(context, self.device)
+        self.lame_duck = LameDuck(context, self.device)
         would_help = self.predictor.would_write_without_failed_disks
-        self.give_way = GiveWay(context, self.device, self.standby, would_help, now)
+        self.give_way = GiveWay(context, self.device, self.lame_duck, would_help, now)
         self.shutdown = Shutdown(context, self.device, self.give_way, self.sleep, self.events, now)
         self.services: dict[int, Service] = {
             GROUPS: self.groups,  # first, because corosync reports departed members before the verdict
             QUORUM: self.votequorum,
             STORE: self.replica,
             DEVICE: self.device,
-            STANDBY: self.standby,
+            LAME_DUCK: self.lame_duck,
             CONFIG: self.reconfig,
             TIMEOUTS: self.timeouts,
             STATUS: self.node_status,  # last, because it sends only while no other service has anything to send

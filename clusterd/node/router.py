@@ -20,13 +20,13 @@ from cfs.events import Claim, Outcome, StatusChanged, TreeChanged, TreeReplaced
 from clusterd.node.channels import CONFIG, GROUPS, QUORUM, STOP, STORE, SYNC
 from clusterd.node.give_way import FIRST_BYTE as NOTICE
 from clusterd.node.housekeeping import concerns_housekeeping
-from clusterd.node.lame_duck import FIRST_BYTE as STANDBY
+from clusterd.node.lame_duck import FIRST_BYTE as LAME_DUCK
 from clusterd.node.parts import Parts
 from clusterd.node.shutdown import FIRST_BYTE as SHUTDOWN
 from clusterd.node.timeouts import FIRST_BYTE as CHOICE
 from clusterd.reconfig.active_config import ConfigApplied
 from clusterd.reconfig.agreement import ChangeConcluded
-from clusterd.reconfig.catchup import FIRST_BYTE as HANDOVER
+from clusterd.reconfig.catchup import FIRST_BYTE as CATCHUP
 from quorum.votequorum import Verdict
 from transport.core import sooner
 from transport.endpoint import ReportedEvent
@@ -44,7 +44,7 @@ from transport.security.key_exchange import ClusterKeyReceived, RemovalNotice
 from transport.service import Multicast
 from transport.sync import Synchronized
 
-_HANDOVER = bytes((HANDOVER,))
+_CATCHUP = bytes((CATCHUP,))
 _GROUPS = bytes((GROUPS,))
 _STORE = bytes((STORE,))
 
@@ -196,13 +196,13 @@ class Router:
         elif isinstance(event, ClusterKeyReceived):
             self._parts.reconfig.on_key_received(event, now)
             self.drain(CONFIG, now)
-        elif isinstance(event, PeerMessage) and event.payload[:1] == _HANDOVER:
+        elif isinstance(event, PeerMessage) and event.payload[:1] == _CATCHUP:
             self._parts.reconfig.on_peer_message(event, now)
             self.drain(CONFIG, now)
         elif isinstance(event, PeerMessage) and event.payload[:1] == NOTICE:
             self._parts.give_way.on_peer_message(event, now)
-        elif isinstance(event, PeerMessage) and event.payload[:1] == STANDBY:
-            self._parts.standby.on_peer_message(event, now)
+        elif isinstance(event, PeerMessage) and event.payload[:1] == LAME_DUCK:
+            self._parts.lame_duck.on_peer_message(event, now)
         elif isinstance(event, PeerMessage) and event.payload[:1] == SHUTDOWN:
             self._parts.shutdown.on_peer_message(event, now)
         elif isinstance(event, PeerMessage) and event.payload[:1] == CHOICE:

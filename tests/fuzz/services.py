@@ -12,7 +12,7 @@ from cfs.node_status import messages as statuswire
 from cfs.node_status import special_files
 from cfs.node_status.cluster_log import MAX_BYTES as MAX_LOG
 from cfs.node_status.cluster_log import ClusterLogEntry
-from cfs.node_status.messages import LogEntries, SnapshotEnd, SnapshotStart, StatusDigests, ValueUpdate
+from cfs.node_status.messages import FullSyncEnd, FullSyncStart, LogEntries, StatusDigests, ValueUpdate
 from cfs.node_status.service import NodeStatus
 from cfs.node_status.values import MAX_BYTES, MAX_KEYS
 from quorum import messages
@@ -162,8 +162,8 @@ def _status_message(draw: Draws) -> bytes:
     ).encode()
     kinds: list[statuswire.Message] = [
         StatusDigests({node: (draw.number(), draw.number()), draw.below(5): (0, 0)}),
-        SnapshotStart(),
-        SnapshotEnd(),
+        FullSyncStart(),
+        FullSyncEnd(),
         ValueUpdate(draw.of(("a", "b", "nodeip", f"k{number}")), bytes((draw.byte(),)) * size),
         ValueUpdate(
             draw.of(("a", f"k{number}")), draw.of((b"1:2", b"x" * min(size, 4096), b"\xff", b"\n")), metric=True

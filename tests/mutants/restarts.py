@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from tests.mutants.mutant import Mutant
 
-STANDBY = "clusterd/node/lame_duck.py"
+LAME_DUCK = "clusterd/node/lame_duck.py"
 NODE = "clusterd/node/node.py"
 DEVICE = "clusterd/node/device.py"
 VOTEQUORUM = "quorum/votequorum.py"
 
 MUTANTS: list[Mutant] = [
     Mutant(
-        "leaver-does-not-stand-by",
+        "leaver-is-no-lame-duck",
         NODE,
-        "        self.parts.standby.start(now)\n",
+        "        self.parts.lame_duck.start(now)\n",
         "",
         "L9",
         "The other node's verdict ends before a slow arbiter has voted.",
@@ -25,7 +25,7 @@ MUTANTS: list[Mutant] = [
         "        self.votequorum.on_leave()\n",
         "",
         "Q4",
-        "A node that stands by is still quorate when the other one continues without it.",
+        "A lame duck is still quorate when the other one continues without it.",
         harness="story:test_two_nodes_with_an_arbiter_restart_in_turn",
     ),
     Mutant(
@@ -34,12 +34,12 @@ MUTANTS: list[Mutant] = [
         "        self.device.set_away(True, now)\n",
         "",
         "L9",
-        "A corosync-qnetd waits for the node that stands by, which waits for its vote.",
+        "A corosync-qnetd waits for the lame duck, which waits for its vote.",
         harness="story:test_a_restart_beside_a_distant_corosync_qnetd",
     ),
     Mutant(
-        "leaver-stands-by-for-ever",
-        STANDBY,
+        "lame-duck-never-exits",
+        LAME_DUCK,
         "now + delay + LONGEST, now)",
         "now + 1e9, now)",
         "L9",
@@ -48,16 +48,16 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "leaver-waits-for-a-silent-member",
-        STANDBY,
+        LAME_DUCK,
         " if now < at + token}",
         "}",
         "L9",
         "A node waits three seconds for a member that does not know the messages.",
-        harness="story:test_a_node_that_does_not_stand_by",
+        harness="story:test_a_node_that_is_no_lame_duck",
     ),
     Mutant(
         "leave-is-not-repeated",
-        STANDBY,
+        LAME_DUCK,
         "        self._endpoint.srp.repeat_leave(now)",
         "        pass",
         "L9",
@@ -65,9 +65,9 @@ MUTANTS: list[Mutant] = [
         harness="story:test_the_announcement_of_the_leave_is_lost",
     ),
     Mutant(
-        "giving-way-without-standing-by",
+        "giving-way-without-lame-duck",
         "clusterd/node/give_way.py",
-        "        self._standby.start(now, delay=",
+        "        self._lame_duck.start(now, delay=",
         "        dict(delay=",
         "L9",
         "The healthy node loses its locks when the other one gives way.",
@@ -84,7 +84,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "barrier-does-not-wait-for-the-record",
-        STANDBY,
+        LAME_DUCK,
         "        return not (self._follows_departure and ",
         "        return True or not (self._follows_departure and ",
         "L9",
@@ -93,7 +93,7 @@ MUTANTS: list[Mutant] = [
     ),
     Mutant(
         "verdict-carried-after-silence",
-        STANDBY,
+        LAME_DUCK,
         "bool(absent) and on_purpose and ",
         "bool(absent) and ",
         "L9",
@@ -151,7 +151,7 @@ MUTANTS: list[Mutant] = [
         " and lease.can_last_by_votes\n",
         "\n",
         "Q4",
-        "A vote that came through the node that has left counts for as long as that node stands by.",
+        "A vote that came through the node that has left counts for as long as that node is a lame duck.",
         harness="test:quorum/test_carrying.py",
     ),
     Mutant(

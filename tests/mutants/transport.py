@@ -200,7 +200,7 @@ MUTANTS: list[Mutant] = [
         "                wire.encode_sender_key(key.key_id, key.counter, key.key)\n",
         "                wire.encode_sender_key(key.key_id, 0, key.key)\n",
         "X1",
-        "A sender key is handed over without its counter, so a restarted node accepts recorded packets.",
+        "A sender key is sent without its counter, so a restarted node accepts recorded packets.",
         harness="keys",
     ),
     Mutant(
@@ -256,7 +256,7 @@ MUTANTS: list[Mutant] = [
         "        return key_id not in self.table and any(key.used and _is_newer(key.key_id, key_id) for key in mine)\n",
         "        return False\n",
         "X1",
-        "A sender key that is handed over again after its time gets an empty window.",
+        "A sender key that is sent again after its time gets an empty window.",
         harness="keys",
     ),
     Mutant(

@@ -70,7 +70,7 @@ SINGLE = (
     "operator overrides",
     "machines joined",
     "restarted in turn",
-    "stood by",
+    "lame duck",
     "shut down",
     "timeouts raised",
     "timeouts lowered",

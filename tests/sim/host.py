@@ -85,7 +85,7 @@ class SimulatedHost:
         self._paused_at = 0.0
         self._leaving = False
         self._starts_again = False  # as soon as the process that is leaving has exited
-        self._is_hurried = False  # that process may not stand by
+        self._is_hurried = False  # that process may not be a lame duck
         self._gone: set[LinkId] = set()  # links whose address this machine currently lacks
         self._waiting: list[Callable[[], None]] = []  # actions for when the process resumes
         self._due: float | None = None  # the timer that is set, in true time
@@ -184,7 +184,7 @@ class SimulatedHost:
             self._after()
 
     def hurry_leave(self) -> None:
-        """Let a process that is leaving exit as soon as it has left the ring, without standing by for the others."""
+        """Let a process that is leaving exit as soon as it has left the ring, without being a lame duck."""
         if self.node is not None and self._leaving:
             self._is_hurried = True
             self._after()

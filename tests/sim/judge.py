@@ -218,7 +218,7 @@ class Judge:
             did["resumed with overdue timers"] += host.did["stale"]
             did["restarted in turn"] += host.did["restarted in turn"]
             did["shut down"] += host.did["shut down"]
-            did["stood by"] += host.did["stood by"]
+            did["lame duck"] += host.did["lame duck"]
             did["restored with memory"] += host.did["restored with memory"]
             did["bit flipped in memory"] += host.did["bit flipped in memory"]
             did["writes lost before their fsync"] += host.storage.store.did["unsynced"]

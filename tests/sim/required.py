@@ -18,7 +18,7 @@ SHARES = {
     "torn writes": 0.003,
     "replayed from before a key rotation": 0.004,
     "device-disk": 0.004,
-    "stood by": 0.03,
+    "lame duck": 0.03,
     "set-votes done": 0.006,
     "set-expected done": 0.006,
     "restored with memory": 0.009,

@@ -59,7 +59,7 @@ class RollingRestart:
         self._cluster.log(f"planned restart of node {host.me}")
         host.did["restarted in turn"] += 1
         host.leave()
-        host.did["stood by"] += host.node is not None and host.node.parts.standby.is_active
+        host.did["lame duck"] += host.node is not None and host.node.parts.lame_duck.is_active
         self._start_after_exit(host, number)
 
     def _start_after_exit(self, host: SimulatedHost, number: int) -> None:

@@ -34,7 +34,7 @@ class Scenario:
         self._judge = judge
         self._plan = cluster.plan
         self._clock = cluster.clock
-        self._snapshots: dict[NodeId, attack.Snapshot] = {}
+        self._samples: dict[NodeId, attack.Sample] = {}
 
     def run(self) -> None:
         """Run all phases. Raises Violation for the first broken promise."""
@@ -115,7 +115,7 @@ class Scenario:
             watcher.start()
         cluster.faults.schedule(plan.faults)
         if plan.attacked_alone:
-            clock.at(plan.faults[0].at - 0.01, self._save_snapshots)
+            clock.at(plan.faults[0].at - 0.01, self._save_samples)
         cluster.administrator.schedule(plan.actions)
         restarts.RollingRestart(cluster).schedule()
         ClusterShutdown(cluster).schedule()
@@ -260,23 +260,21 @@ class Scenario:
 
     # -- runs with strangers as the only fault (X1) ------------------------------------------------------------
 
-    def _save_snapshots(self) -> None:
-        self._snapshots = {look.node: look for look in self._take_snapshots()}
+    def _save_samples(self) -> None:
+        self._samples = {look.node: look for look in self._take_samples()}
 
-    def _take_snapshots(self) -> list[attack.Snapshot]:
+    def _take_samples(self) -> list[attack.Sample]:
         now, hosts = self._clock.now, self._cluster.hosts.values()
-        return [
-            attack.take_snapshot(now, h.me, h.process_number, h.node, h.log.lines) for h in hosts if h.node and h.log
-        ]
+        return [attack.take_sample(now, h.me, h.process_number, h.node, h.log.lines) for h in hosts if h.node and h.log]
 
     def _check_attack(self) -> None:
         if not self._plan.attacked_alone:
             return
         cluster = self._cluster
-        for after in self._take_snapshots():
+        for after in self._take_samples():
             by_all = (cluster.attacker.arrived, *(strangers.arrived for strangers in cluster.other_clusters.values()))
             arrived = sum(arrived[after.node, after.process] for arrived in by_all)
-            attack.check_only_strangers(self._snapshots[after.node], after, arrived)
+            attack.check_only_strangers(self._samples[after.node], after, arrived)
             self._judge.add_checks("X1", 1)
         attack.check_answers(self._clock.now, cluster.attacker.amplified())
 

@@ -39,7 +39,7 @@ _QUEUE_MAX = 1024  # messages waiting for poll_transmit; when the queue is full,
 
 Resolve = dict[tuple[NodeId, LinkId], Address]
 LinkEvent = PathChange | ReachabilityChange | MtuChange | Beat | RestoreSuspected | MergingChange
-_Snapshot = tuple[bool, Address, int, bool, Grade]
+_PathState = tuple[bool, Address, int, bool, Grade]
 
 
 @dataclass(slots=True)
@@ -138,7 +138,7 @@ class Links:
             self.stats.malformed += 1
             return
         if isinstance(message, packets.Ping):
-            before = _snapshot(path)
+            before = _path_state(path)
             path.on_ping(message, source, now)
             if path.restore_suspected:
                 path.restore_suspected = False
@@ -153,12 +153,12 @@ class Links:
             if size >= message.size:
                 self._queue_message(_QueuedMessage(peer, path, packets.PROBE_ACK, source, message.id, size))
         else:
-            before = _snapshot(path)
+            before = _path_state(path)
             path.on_probe_acked(message.id, now)
             self._on_path_changed(peer, path, before, now)
 
     def _on_pong(self, peer: NodeId, path: Path, pong: packets.Pong, now: float) -> None:
-        before = _snapshot(path)
+        before = _path_state(path)
         self._peers[peer].watch.on_answer(pong.awake, now - self._awake_since, self._config.totem.token / 2, now)
         sent_at = path.on_pong(pong.id, now, pong.awake)
         if sent_at is None:
@@ -204,7 +204,7 @@ class Links:
         path = self._paths.get((peer, link))
         if path is not None:
             self._check_stall(now)
-            before = _snapshot(path)
+            before = _path_state(path)
             if path.on_refused(reason, sure, now):
                 self.ping_now(peer, now)  # if the peer's process has ended, all its paths are down
             self._on_path_changed(peer, path, before, now)
@@ -216,7 +216,7 @@ class Links:
         """
         path = self._paths.get((peer, link))
         if path is not None:
-            before = _snapshot(path)
+            before = _path_state(path)
             path.on_too_big(size, sure, now)
             self._on_path_changed(peer, path, before, now)
 
@@ -231,7 +231,7 @@ class Links:
             self._disabled[link] = reason
         for (peer, number), path in self._paths.items():
             if number == link:
-                before = _snapshot(path)
+                before = _path_state(path)
                 path.disable(reason, now)
                 self._on_path_changed(peer, path, before, now)
 
@@ -418,7 +418,7 @@ class Links:
         for (peer, _), path in self._paths.items():
             if path.due > now:
                 continue
-            before = _snapshot(path)
+            before = _path_state(path)
             targets = path.tick(now)
             sizes = path.due_probes(now) if targets else ()
             for address in targets:
@@ -482,15 +482,15 @@ class Links:
     def _advance_deadline(self, path: Path) -> None:
         self.deadline = min(self.deadline, path.due)
 
-    def _on_path_changed(self, peer: NodeId, path: Path, before: _Snapshot, now: float) -> None:
-        """Report any change to `path` since the snapshot `before`.
+    def _on_path_changed(self, peer: NodeId, path: Path, before: _PathState, now: float) -> None:
+        """Report any change to `path` since it had the state `before`.
 
         Also update the next deadline, the routes and the set of reachable peers.
         """
         due = path.due
         if due < self.deadline:
             self.deadline = due
-        if _snapshot(path) == before:
+        if _path_state(path) == before:
             return
         if path.up != before[0]:
             reason = path.reason.text if path.reason else "answered"
@@ -586,7 +586,7 @@ class Links:
     def _remove(self, key: tuple[NodeId, LinkId], now: float) -> None:
         node, link = key
         path = self._paths[key]
-        before = _snapshot(path)
+        before = _path_state(path)
         path.disable("removed from the configuration", now)
         self._on_path_changed(node, path, before, now)
         del self._paths[key]
@@ -622,7 +622,7 @@ class _QueuedMessage:
     size: int = 0
 
 
-def _snapshot(path: Path) -> _Snapshot:
+def _path_state(path: Path) -> _PathState:
     return path.up, path.address, path.mtu.size, path.mtu.blocked, path.quality.grade
 
 

@@ -56,7 +56,7 @@ class BackupFile(BackupInfo):
     removed: list[str]
 
 
-class _Snapshot(NamedTuple):
+class _BackupInputs(NamedTuple):
     content: archive.Backup
     keys: list[Any]
     passphrase: str
@@ -81,7 +81,7 @@ def write_backup(client: Client, target: Path, protection: Protection, keep: int
     is_folder = target.is_dir()
     if not is_folder:
         _check_new(target)
-    content, keys, passphrase, signing_key, warnings = _take_snapshot(client, protection)
+    content, keys, passphrase, signing_key, warnings = _collect_inputs(client, protection)
     prefix = content.cluster.replace("/", "_")  # the daemon's user must not choose where root writes
     if is_folder:
         target /= f"{prefix}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(content.time))}.age"
@@ -102,12 +102,12 @@ def write_backup(client: Client, target: Path, protection: Protection, keep: int
 
 def export_backup(client: Client, protection: Protection) -> tuple[bytes, BackupInfo]:
     """Return an encrypted backup, and how it is protected."""
-    content, keys, passphrase, signing_key, warnings = _take_snapshot(client, protection)
+    content, keys, passphrase, signing_key, warnings = _collect_inputs(client, protection)
     data = encryption.encrypt(archive.pack(content, signing_key), keys, passphrase)
     return data, {"keys": len(keys), "warnings": warnings, "signer": content.signer or None}
 
 
-def _take_snapshot(client: Client, protection: Protection) -> _Snapshot:
+def _collect_inputs(client: Client, protection: Protection) -> _BackupInputs:
     client.connect().check_change({})
     keys = _public_keys(protection)
     passphrase = "" if keys else protection.read_passphrase()
@@ -116,7 +116,8 @@ def _take_snapshot(client: Client, protection: Protection) -> _Snapshot:
     warnings = _find_missing_writes(client)
     content = restored_tree.without_keys(archive.read_cluster(client, time.time()))
     signing_key = signing.read_key(client)
-    return _Snapshot(replace(content, signer=signing.fingerprint(signing_key)), keys, passphrase, signing_key, warnings)
+    content = replace(content, signer=signing.fingerprint(signing_key))
+    return _BackupInputs(content, keys, passphrase, signing_key, warnings)
 
 
 def _check_new(target: Path) -> None:

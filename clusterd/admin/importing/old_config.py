@@ -204,7 +204,7 @@ def convert_back(current: bytes, original: bytes) -> bytes:
         if value := amend.last_value(totem, name):
             amend.set_totem(draft, name, value)
     draft = ConfigDraft(_without_keys(draft.text, list_new_commands(current, original)))
-    if not device_section.device_votes(draft):  # corosync-qdevice cannot stand by
+    if not device_section.device_votes(draft):  # corosync-qdevice cannot run without a vote
         device_section.remove_device(draft)
     return with_version(draft.text, version)
 

@@ -23,7 +23,7 @@ from clusterd.jobs.config_edit import (
     change_votes,
     check_node_change,
     configured_votes,
-    device_on_standby,
+    device_without_votes,
 )
 from clusterd.paths import BACKUP_JOBS, JOIN_TOKENS, REPLICATION_JOBS, node_folder
 from clusterd.text import join_first
@@ -208,7 +208,7 @@ def remove_from_nodelist(client: Client, node: responses.Node, report: Report) -
     ident, before = node["id"], configured_votes(client, node["id"])
     try:
         change_votes(client, ident, min(before, 1))
-        with device_on_standby(client):
+        with device_without_votes(client):
             change_config(client, partial(amend.remove_node, node=ident))
     except (ConfigRefused, Conflict, Failed):  # the node stays, so restore its votes
         with contextlib.suppress(ClientError):

@@ -9,7 +9,7 @@ clusterd-compat sends:
 
     START    once, with the set of services to load: corosync or pve2
     CHECK    to ask whether a process may connect
-    SERVE    to hand over a connection, with its socket and its ring buffer files
+    SERVE    to pass a connection, with its socket and its ring buffer files
 
 The daemon sends:
 

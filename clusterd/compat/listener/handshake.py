@@ -119,15 +119,15 @@ class Acceptor:
         self._number = number = self._number + 1 & 0xFFFFFFFF
         request = Request(Kind.CHECK, number, credentials, service, await complete_process_name(credentials.pid))
         deadline = self._loop.time() + RING_TIMEOUT
-        while (result := await self._hand_over(sock, request)).error == errno.EAGAIN and self._loop.time() < deadline:
+        while (result := await self._pass_on(sock, request)).error == errno.EAGAIN and self._loop.time() < deadline:
             await asyncio.sleep(_PAUSE)
         if result.error:
             await asyncio.sleep(_REFUSAL)
             return encode_response(result.error)
         return encode_response(0, result.max_message, ring_names(self._files.directory(number), service))
 
-    async def _hand_over(self, sock: socket.socket, request: Request) -> Answer:
-        """Ask the daemon whether a program may connect. If so, create its ring buffers and hand the connection over.
+    async def _pass_on(self, sock: socket.socket, request: Request) -> Answer:
+        """Ask the daemon whether a program may connect. If so, create its ring buffers and pass the connection on.
 
         Programs are handled one at a time, so that the requests cannot fill the socket to the daemon. This also
         ensures that the limits on connections and memory take all earlier programs into account.

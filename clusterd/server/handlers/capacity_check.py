@@ -31,7 +31,7 @@ class CapacityCheck:
         is_stale = last is None or last.of_bytes != now.of_bytes or abs(last.used - now.used) > _STEP * now.limit
         if is_stale and (self._task is None or self._task.done()):
             self._measured = now
-            self._task = log_failure(asyncio.create_task(self._measure(state.snapshot(), now.of_bytes)))
+            self._task = log_failure(asyncio.create_task(self._measure(state.copy_entries(), now.of_bytes)))
         return capacity_problem(now, self._largest)
 
     async def _measure(self, entries: EntryTable, of_bytes: bool) -> None:

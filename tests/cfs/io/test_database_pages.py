@@ -157,7 +157,7 @@ def test_truncated_database_is_detected(intact: tuple[bytes, TreeState], memory:
             assert load_or_damage(path) is None, cut
 
 
-def _snapshots_of_a_checkpoint(memory: Path) -> Iterator[tuple[bytes, bytes, TreeState, TreeState]]:
+def _crash_states_of_a_checkpoint(memory: Path) -> Iterator[tuple[bytes, bytes, TreeState, TreeState]]:
     """Yield the database, journal, old state and new state for a process killed at each call of one checkpoint."""
     before = large_state()
     path = memory / "store" / "tree.db"
@@ -200,7 +200,7 @@ def test_interrupted_checkpoint_is_undone_or_complete(memory: Path) -> None:
     path = memory / "tree.db"
     journal_path = memory / "tree.db-journal"
     states, cuts, damaged = set(), 0, 0
-    for number, (raw, journal, before, after) in enumerate(_snapshots_of_a_checkpoint(memory)):
+    for number, (raw, journal, before, after) in enumerate(_crash_states_of_a_checkpoint(memory)):
         digests = {before.digest(): "before", after.digest(): "after"}
         path.write_bytes(raw)
         journal_path.write_bytes(journal)

@@ -192,8 +192,8 @@ async def test_a_replaced_tree_appears_as_one_step(tmp_path: Path) -> None:
     before = recorder.state
     recorder.state = tree(put("a", b"1"), mkdir("d"), put("d/gone", b"old"), put("same"))
     run(recorder.state, put("a", b"2"), put("a", b"3"), rm("d", recursive=True), put("new"))
-    event = TreeReplaced("test", before.revision, before.snapshot())
-    recorder.history.on_tree_replaced(event, recorder.state.revision, recorder.state.snapshot())
+    event = TreeReplaced("test", before.revision, before.copy_entries())
+    recorder.history.on_tree_replaced(event, recorder.state.revision, recorder.state.copy_entries())
     assert await recorder.log("a") == [(6, "put", "a"), (1, "put", "a")]
     assert await recorder.gaps("a") == [6]
     assert await recorder.log("d/gone") == [(8, "rm", "d"), (3, "put", "d/gone")]
@@ -209,8 +209,8 @@ async def test_a_tree_with_fewer_revisions_replaces_the_old_one(tmp_path: Path) 
     recorder = Recorder(tmp_path / "history")
     recorder.do(put("a"), put("b", b"1"), *(put("a", b"%d" % number) for number in range(9)), put("gone"), rm("b"))
     before, recorder.state = recorder.state, tree(put("a", b"1"), put("b", b"1"), put("a", b"2"))
-    event = TreeReplaced("test", before.revision, before.snapshot())
-    recorder.history.on_tree_replaced(event, recorder.state.revision, recorder.state.snapshot())
+    event = TreeReplaced("test", before.revision, before.copy_entries())
+    recorder.history.on_tree_replaced(event, recorder.state.revision, recorder.state.copy_entries())
     recorder.past[3] = whole(recorder.state)
     for operation in (*(put("new", b"%d" % number) for number in range(9)), rm("b")):
         recorder.do(operation)

@@ -160,7 +160,9 @@ async def test_waiting_changes_of_a_replaced_tree_do_not_return(recorder: Record
     pass_interval(recorder)
     old, recorder.state = recorder.state, TreeState()
     run(recorder.state, put("a", b"other"))
-    recorder.history.on_tree_replaced(TreeReplaced("", old.revision, old.snapshot()), 1, recorder.state.snapshot())
+    recorder.history.on_tree_replaced(
+        TreeReplaced("", old.revision, old.copy_entries()), 1, recorder.state.copy_entries()
+    )
     recorder.do(put("a", b"2"), put("a", b"3"))
     assert await recorder.at("a", 2) == {"a": b"2"}
 

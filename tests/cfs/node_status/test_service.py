@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from cfs.node_status.messages import LogEntries, SnapshotStart, StatusDigests, ValueUpdate, decode
+from cfs.node_status.messages import FullSyncStart, LogEntries, StatusDigests, ValueUpdate, decode
 from cfs.node_status.service import CHUNK, MAX_REMOVED, RATE, EntryLogged, NodeStatus
 from cfs.node_status.values import MAX_KEYS, MAX_VALUE
 from transport.core import SilentLog
@@ -335,7 +335,7 @@ def test_encoding_matches_the_documentation() -> None:
     """The messages are encoded as described in docs/internals/wire-protocol.md, channel 6."""
     from cfs.node_status.messages import encode
 
-    assert encode(SnapshotStart()) == b"\x01\x02"
+    assert encode(FullSyncStart()) == b"\x01\x02"
     assert encode(ValueUpdate("a", b"xy")) == b"\x01\x03\x01axy"
     assert encode(ValueUpdate("a", b"1:2", metric=True)) == b"\x01\x05\x01a1:2"
     assert encode(StatusDigests({2: (5, 6)})) == b"\x01\x01\x01\0\x02" + (5).to_bytes(8, "big") + (6).to_bytes(8, "big")

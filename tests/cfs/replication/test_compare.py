@@ -99,7 +99,7 @@ def test_one_comparison_scrubs_several_parts(monkeypatch: pytest.MonkeyPatch) ->
     for number in range(PARTS):
         cluster.put(1, f"f{number}", b"as written")
     cluster.run(0.5)
-    flip_bit(cluster, 1, list(cluster.replica(1).state.snapshot())[-1])
+    flip_bit(cluster, 1, list(cluster.replica(1).state.copy_entries())[-1])
     cluster.run(COMPARE_INTERVAL + 1.5)
     assert any("corrupt in memory" in line for line in logs.lines)
 

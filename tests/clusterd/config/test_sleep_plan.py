@@ -34,7 +34,7 @@ def run(draft: ConfigDraft, step: Edit) -> list[tuple[int, ...]]:
         found.append((*after.votes.values(), after.quorum.votes_of_device))
 
 
-def test_the_arbiter_stands_by_while_a_vote_changes() -> None:
+def test_the_arbiter_has_no_vote_while_a_nodes_vote_changes() -> None:
     draft = drafted(3, votes="0")
     assert run(draft, to_sleep(3)) == [(1, 1, 0, 0), (1, 1, 0, 1)]
     assert run(draft, to_sleep(2)) == [(1, 1, 0, 0), (1, 0, 0, 0)]

@@ -170,14 +170,14 @@ class Mount(Vfs):
         self.system.pause()
         self.pump()
 
-    def snapshot(self) -> bytes:
+    def save_state(self) -> bytes:
         self.system.save(file := io.BytesIO())
         return file.getvalue()
 
-    def take_over(self, snapshot: bytes) -> None:
-        """Replace the mount's process with one that continues from this snapshot. The kernel stays as it is."""
+    def take_over(self, saved_state: bytes) -> None:
+        """Replace the mount's process with one that continues from this saved state. The kernel stays as it is."""
         self.system, self.timers = FileSystem(0, None, self, lambda: NOW), 0
-        self.system.restore(io.BytesIO(snapshot))
+        self.system.restore(io.BytesIO(saved_state))
         self.follow()
         self.system.resume()
         self.pump()

@@ -136,7 +136,7 @@ class PlannedWorld(World):
 
     def _hand_over(self, mount: Slow) -> None:
         if mount.system.can_save():
-            mount.take_over(mount.snapshot())
+            mount.take_over(mount.save_state())
             self.handovers += 1
         else:
             self.clock.after(0.002, self._hand_over, mount)

@@ -40,7 +40,7 @@ NOT_KEPT = {
 
 def replace(mount: Mount) -> None:
     mount.pause()
-    mount.take_over(mount.snapshot())
+    mount.take_over(mount.save_state())
 
 
 def keep_busy(store: Store) -> tuple[Mount, Callable[[], None]]:
@@ -73,11 +73,11 @@ def keep_busy(store: Store) -> tuple[Mount, Callable[[], None]]:
 
 def test_open_files_and_waiting_calls_continue(store: Store) -> None:
     mount, check = keep_busy(store)
-    mount.take_over(mount.snapshot())
+    mount.take_over(mount.save_state())
     check()
 
 
-def test_the_snapshot_of_the_first_version_with_this_format_is_understood(store: Store) -> None:
+def test_the_saved_state_of_the_first_version_with_this_format_is_understood(store: Store) -> None:
     """If this fails, an update would cost programs their open files. Convert the old state instead of the vector."""
     mount, check = keep_busy(store)
     mount.take_over(VECTOR.read_bytes())
@@ -108,7 +108,7 @@ def test_the_kernel_does_not_report_quorum_for_a_process_that_is_gone(store: Sto
     mount = store.mount()
     assert mount.run(ME, mount.stat("local")).mode & 0o777 == 0o755
     mount.pause()
-    ends, saved = begun(mount, mount.stat("local")), mount.snapshot()
+    ends, saved = begun(mount, mount.stat("local")), mount.save_state()
     mount.away = True
     mount.take_over(saved)
     assert [end.mode & 0o777 for end in ends] == [0o555]
@@ -121,7 +121,7 @@ def test_the_next_process_serves_everything_without_a_daemon(store: Store) -> No
     mount.follow()
     mount.pause()
     mount.away = True
-    mount.take_over(mount.snapshot())
+    mount.take_over(mount.save_state())
     assert mount.run(ME, mount.content(ME, "dir/inside")) == b"inside"
     assert mount.run(ME, mount.content(ME, ".version")) == b".version of 1\n"
     assert mount.system._core.ownership.group == 33
@@ -147,7 +147,7 @@ def test_many_handles_share_the_content_of_their_file(store: Store) -> None:
     for _ in range(50):
         mount.run(ME, mount.open(ME, "file"))
     mount.pause()
-    assert len(mount.snapshot()) < 120_000
+    assert len(mount.save_state()) < 120_000
 
 
 @pytest.mark.parametrize(
@@ -162,15 +162,15 @@ def test_many_handles_share_the_content_of_their_file(store: Store) -> None:
     ],
     ids=["cut", "new attribute", "new field", "new field of a buffer", "new format", "code"],
 )
-def test_a_snapshot_that_is_not_understood_changes_nothing(store: Store, damage: Callable[[bytes], bytes]) -> None:
+def test_a_saved_state_that_is_not_understood_changes_nothing(store: Store, damage: Callable[[bytes], bytes]) -> None:
     mount, _ = keep_busy(store)
     system = FileSystem(0, None, mount, int)
     with pytest.raises(Unreadable):
-        saved_state.restore(system, io.BytesIO(damage(mount.snapshot())))
+        saved_state.restore(system, io.BytesIO(damage(mount.save_state())))
     assert (system.mark, system._core.directories) == (None, {})
 
 
 if __name__ == "__main__":
     first = Store()
     first.done(put("file", b"old"), mkdir("dir"), put("dir/inside", b"inside"))
-    VECTOR.write_bytes(keep_busy(first)[0].snapshot())
+    VECTOR.write_bytes(keep_busy(first)[0].save_state())

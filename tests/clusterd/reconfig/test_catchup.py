@@ -10,8 +10,8 @@ from tests.clusterd.memory import MemoryCluster, config_text
 NEW = bytes(range(256)) * 20
 
 
-def messages_of(handover: ConfigCatchup) -> list[SendToPeer]:
-    return [event for event in iter(handover.next_event, None) if isinstance(event, SendToPeer)]
+def messages_of(catchup: ConfigCatchup) -> list[SendToPeer]:
+    return [event for event in iter(catchup.next_event, None) if isinstance(event, SendToPeer)]
 
 
 def offers_to_node_2(now: float = QUORATE, quorate: bool = True) -> list[SendToPeer]:

@@ -188,7 +188,7 @@ def test_a_restored_copy_takes_the_arbiter_only_when_told_to(site: ArbiterSite, 
 
 @pytest.mark.needs("corosync-quorumtool")
 def test_every_way_to_change_votes_works_beside_an_arbiter(site: ArbiterSite) -> None:
-    """Each of them lets the device stand by first."""
+    """Each of them sets the device's votes to 0 first."""
     site.set_up()
     site.one.ctl("node", "set", "hp1", "--votes", "2", "--dry-run")
     start_listeners(site.one)

@@ -30,7 +30,7 @@ LINES_A_MINUTE = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Snapshot:
+class Sample:
     """The state of a node at one moment.
 
     process: number of the process on this node.
@@ -45,8 +45,8 @@ class Snapshot:
     lines: int
 
 
-def take_snapshot(at: float, node: NodeId, process: int, running: Node, lines: int) -> Snapshot:
-    return Snapshot(at, node, process, running.endpoint.srp.ring_id, asdict(running.endpoint.security.dropped), lines)
+def take_sample(at: float, node: NodeId, process: int, running: Node, lines: int) -> Sample:
+    return Sample(at, node, process, running.endpoint.srp.ring_id, asdict(running.endpoint.security.dropped), lines)
 
 
 def tables(node: Node) -> Iterable[tuple[str, int, int]]:
@@ -77,8 +77,8 @@ def check_tables(at: float, me: NodeId, found: Iterable[tuple[str, int, int]]) -
             raise Violation(at, "X1", f"node {me} keeps {size} {name}, the limit is {bound}")
 
 
-def check_only_strangers(before: Snapshot, after: Snapshot, arrived: int) -> None:
-    """Check a node between two snapshots in which strangers were the only trouble. arrived: packets they sent to it."""
+def check_only_strangers(before: Sample, after: Sample, arrived: int) -> None:
+    """Check a node between two samples in which strangers were the only trouble. arrived: packets they sent to it."""
     at, where = after.at, f"node {after.node}"
     if after.process != before.process:
         raise Violation(at, "X1", f"{where} exited while strangers were the only trouble")

@@ -31,7 +31,7 @@ def check(calm: QuietPeriods) -> int:
         for other in calm.running_throughout(begun - settled, begun + within):
             before, after = calm.ring_at(other, begun), calm.ring_at(other, begun + within)
             if other is process or before is None or after is None or process.node not in before.members:
-                continue  # a process that has left may still stand by
+                continue  # a process that has left may still be a lame duck
             judged += 1
             meanwhile = [ring.change for ring in calm.rings(other) if begun < ring.at <= begun + within]
             if all(process.node in ring.members for ring in (*meanwhile, after)):  # it may be back already

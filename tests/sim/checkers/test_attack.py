@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.sim.checkers.attack import Snapshot, check_answers, check_only_strangers, check_strangers, check_tables
+from tests.sim.checkers.attack import Sample, check_answers, check_only_strangers, check_strangers, check_tables
 from tests.sim.history import Violation
 from transport.ids import RingId
 
-BEFORE = Snapshot(2.0, 1, 1, RingId(4, 1, 7), {"replayed": 3, "malformed": 0}, 10)
+BEFORE = Sample(2.0, 1, 1, RingId(4, 1, 7), {"replayed": 3, "malformed": 0}, 10)
 AFTER = replace(BEFORE, at=12.0, dropped={"replayed": 40, "malformed": 3}, lines=14)
 
 
@@ -30,7 +30,7 @@ def test_refused_packets_cause_no_violation() -> None:
         (replace(AFTER, lines=18), 40, "logged 8 lines in 10.0 s"),
     ],
 )
-def test_damage_by_strangers_is_caught(after: Snapshot, arrived: int, text: str) -> None:
+def test_damage_by_strangers_is_caught(after: Sample, arrived: int, text: str) -> None:
     """The ring does not re-form, every packet from a stranger is refused and counted, and the log stays quiet."""
     with pytest.raises(Violation, match=text) as found:
         check_only_strangers(BEFORE, after, arrived)

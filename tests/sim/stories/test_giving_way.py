@@ -183,7 +183,7 @@ def test_a_failed_disk_that_is_the_source_of_a_catch_up(story: Story) -> None:
     assert (s.leader(3), s.visible(call)) == (1, {1, 2, 3})
 
 
-def test_a_node_hands_over_its_writes_before_it_gives_way(story: Story) -> None:
+def test_a_node_passes_on_its_writes_before_it_gives_way(story: Story) -> None:
     """Without an arbiter, nothing else would keep node 1 from continuing without them."""
     s = started(story(2, two_node=True))
     s.split([1], [2])

@@ -13,7 +13,7 @@ from tests.sim.restarts import may_fail
 from tests.sim.stories.language import StoryCluster
 from tests.sim.stories.story import Story
 from tests.sim.stories.test_arbiter import with_arbiter
-from tests.sim.stories.wire import STANDBY
+from tests.sim.stories.wire import LAME_DUCK
 
 full = pytest.mark.full
 SLOW_RECORD = 1.5  # seconds: three leases
@@ -76,7 +76,7 @@ def test_a_restart_in_a_large_ring_that_needs_the_arbiter(story: Story) -> None:
 
 @full
 def test_a_restart_beside_a_distant_corosync_qnetd(story: Story) -> None:
-    """It votes as soon as the node that stands by has disconnected."""
+    """It votes as soon as the lame duck has disconnected."""
     s = with_arbiter(story, arbiter=ArbiterSetup(kind=COROSYNC, delay=0.1))
     restart_in_turn(s)
     s.until(lambda: may_fail(s.stage.hosts[1]), "node 1 to be spared")
@@ -85,7 +85,7 @@ def test_a_restart_beside_a_distant_corosync_qnetd(story: Story) -> None:
 
 
 def test_writes_and_leases_wait_for_a_slow_record(story: Story) -> None:
-    """The node that leaves stands by without a verdict. Nothing is written before the arbiter has its record."""
+    """The node that leaves is a lame duck without a verdict. Nothing is written before the arbiter has its record."""
     s = with_arbiter(story)
     with s.unnoticed_by(1):
         delay_record(s)
@@ -124,10 +124,10 @@ def test_the_announcement_of_the_leave_is_lost(story: Story) -> None:
 
 
 @full
-def test_a_node_that_does_not_stand_by(story: Story) -> None:
+def test_a_node_that_is_no_lame_duck(story: Story) -> None:
     """Its messages are lost. The rest of the lease suffices for an arbiter with an ordinary disk."""
     s = with_arbiter(story)
-    s.lose(lambda m: m.kind == STANDBY, times=None)
+    s.lose(lambda m: m.kind == LAME_DUCK, times=None)
     with s.unnoticed_by(1):
         s.leave(2)
         s.run(0.7)
@@ -146,7 +146,7 @@ def test_the_verdict_ends_if_the_arbiter_takes_too_long(story: Story) -> None:
     s.ready(1)
 
 
-def test_a_second_request_to_leave_does_not_prolong_the_standby(story: Story) -> None:
+def test_a_second_request_to_leave_does_not_prolong_the_lame_duck_period(story: Story) -> None:
     s = with_arbiter(story)
     delay_record(s, 4.5)
     s.leave(2)

@@ -17,7 +17,7 @@ from transport.ids import NodeId
 from transport.totem.messages import COMMIT, ENCAPSULATED, JOIN, MCAST, TOKEN, WANT, Token, mcast_head, mcast_sender
 
 KINDS = {TOKEN: "token", MCAST: "multicast", JOIN: "join", COMMIT: "commit", WANT: "want"}
-PROGRESS, RECOVERY, STANDBY = "progress", "recovery", "standby"
+PROGRESS, RECOVERY, LAME_DUCK = "progress", "recovery", "lame duck"
 _HOP = slice(16, 20)  # hop count of a commit token
 
 
@@ -26,8 +26,8 @@ class Message:
     """A ring message at one receiver.
 
     kind:   token, commit, join, want, multicast, recovery (a multicast with a message of an old ring), progress, or
-            standby.
-    number: seq of a multicast, token_seq of a token, hop count of a commit token, kind of standby, or 0.
+            lame duck.
+    number: seq of a multicast, token_seq of a token, hop count of a commit token, kind of a lame-duck message, or 0.
     sender: the node that sent the datagram.
     author: the node that numbered the message. It differs from `sender` in a retransmission.
     """
@@ -83,7 +83,7 @@ class Wire:
         """Inspect all ring messages of a process that has just started."""
         srp = running.endpoint.srp
         receive, progress = srp.receive, srp.receive_progress
-        stand_by = running.parts.standby.on_peer_message
+        receive_lame_duck = running.parts.lame_duck.on_peer_message
 
         def on_frame(sender: NodeId, frame: bytes, now: float) -> None:
             if self._passes(describe_frame(sender, node, frame)):
@@ -93,14 +93,14 @@ class Wire:
             if self._passes(Message(PROGRESS, sender, node, sender, 0)):
                 progress(sender, payload, now)
 
-        def on_standby(message: PeerMessage, now: float) -> None:
-            if self._passes(Message(STANDBY, message.sender, node, message.sender, message.payload[2])):
-                stand_by(message, now)
+        def on_lame_duck(message: PeerMessage, now: float) -> None:
+            if self._passes(Message(LAME_DUCK, message.sender, node, message.sender, message.payload[2])):
+                receive_lame_duck(message, now)
 
         # The product needs no hook for this, so the simulator replaces the methods.
         setattr(srp, "receive", on_frame)  # noqa: B010
         setattr(srp, "receive_progress", on_progress)  # noqa: B010
-        setattr(running.parts.standby, "on_peer_message", on_standby)  # noqa: B010
+        setattr(running.parts.lame_duck, "on_peer_message", on_lame_duck)  # noqa: B010
 
     def _passes(self, message: Message) -> bool:
         for passes in self.filters:

@@ -186,8 +186,8 @@ def test_a_delayed_message_does_not_install_an_outdated_key() -> None:
     held: list[Packet] = []
 
     def hold(packet: Packet) -> list[Packet]:
-        handover = packet.sender == 1 and packet.kind == SESSION and len(packet.data) == 77
-        if handover and not held:
+        has_sender_key = packet.sender == 1 and packet.kind == SESSION and len(packet.data) == 77
+        if has_sender_key and not held:
             held.append(packet)  # the resent one arrives
             return []
         return [packet]

@@ -378,11 +378,11 @@ def test_late_messages_of_the_old_ring_count_only_until_the_commit_token() -> No
     net.run(0.0005)
     net.crash(3)
 
-    def hand_over(node: int, line: str) -> None:
+    def deliver_late(node: int, line: str) -> None:
         if node == 1 and line.startswith("recovery"):
             net.at(net.now, lambda: net.nodes[1].srp.receive(2, late[0], net.now))
 
-    net.on_log = hand_over
+    net.on_log = deliver_late
     net.run_until(lambda: net.has_formed([1, 2]), 2.0)
     net.run(0.1)
     assert delivered(net, 1) == delivered(net, 2) == []  # the second is behind a gap, and its sender was killed
