@@ -96,7 +96,7 @@ def describe_votes(status: Status, device: QuorumDevice) -> str:
     if device["votes"]:
         return str(device["votes"])
     if sum(node["votes"] for node in status["nodes"]) % 2:
-        return "0: the arbiter is on standby, because the nodes have an odd number of votes"
+        return "0: the arbiter has no vote, because the nodes have an odd number of votes"
     return "0: the arbiter gets its vote a few seconds after the nodes have changed"
 
 

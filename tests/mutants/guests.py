@@ -313,7 +313,7 @@ MUTANTS: list[Mutant] = [
     Mutant(
         "maintenance-ends-unconfirmed",
         "guests/admin/ha_pause.py",
-        'failures = await _update_fencers(session, "is armed")',
+        'failures = await _update_fencers(session, "is active")',
         "failures = {}",
         "V2",
         "`ha resume` returns while the fencers are still relaxed.",

@@ -62,7 +62,7 @@ def set_up_arbiter(
     change()
     status = client.status()
     device = status["qdevice"]
-    idle = "The arbiter stands by: it gets a vote when the nodes have an even number of votes."
+    idle = "The arbiter has no vote now. It gets one when the nodes have an even number of votes."
     verdict = status["verdict"] if device and device["votes"] else idle
     return Outcome(result | {"qdevice": device, "changed": steps.steps}, f"Done. {verdict}")
 

@@ -91,7 +91,7 @@ def _convert_device(edits: LineEdits, quorum: Section, votes: list[int]) -> int:
     wanted = balanced_votes(ALGORITHMS[name], votes)
     if values.get("votes") != str(wanted):
         reason = f"that suits {name} and the nodes' {sum(votes)} votes"
-        edits.set(device, "votes", str(wanted), reason if wanted else f"{reason}: the arbiter stands by")
+        edits.set(device, "votes", str(wanted), reason if wanted else f"{reason}: the arbiter has no vote")
     if wanted != int(text):
         edits.unset(quorum, "expected_votes", "it includes the device's previous votes")
     return wanted

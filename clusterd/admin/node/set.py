@@ -60,7 +60,7 @@ def set_votes(client: Client, node: str, votes: int, *, dry_run: bool, report: C
         return report_unchanged(client, dry_run, report, describe(votes), "already set")
     config_edit.change_votes(client, found["id"], votes, apply, dry_run)
     if not results:  # a dry run whose first step concerns the quorum device
-        report.note(f"The quorum device stands by until {describe(votes)}.")
+        report.note(f"The arbiter has no vote until {describe(votes)}.")
         return {**describe_unchanged(client, dry_run), "changed": [describe(votes)]}
     if dry_run and abs(votes - present) > 1:
         report.note(f"The next steps change one vote at a time, until {found['name']} has {votes}.")

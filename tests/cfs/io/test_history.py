@@ -359,7 +359,7 @@ async def test_a_full_disk_leaves_a_gap(tmp_path: Path, monkeypatch: pytest.Monk
         patched.setattr(HistoryDatabase, "write", fail)
         recorder.do(put("a", b"2"))
         assert await recorder.gaps() == [2]
-        with pytest.raises(Refused, match="has not recorded"):
+        with pytest.raises(Refused, match="partial record"):
             await recorder.at("a", 1)
     recorder.do(put("a", b"3"), put("a", b"4"))
     assert await recorder.log() == [(4, "put", "a"), (3, "put", "a"), (2, "put", "a")]

@@ -245,7 +245,7 @@ def test_status_commands(cluster: Cluster) -> None:
     assert nodes[1]["addresses"] == cluster.lab.addresses(2)
     assert run_command(cluster, "quorum", QUORUM)["quorate"] is True
     assert run_command(cluster, "wait-quorum --timeout 20", QUORUM)["node_id"] == 1
-    links = run_command(cluster, "links", LINKS)["links"]
+    links = run_command(cluster, "link list", LINKS)["links"]
     assert is_sorted_by(links, "peer", "link")
     assert {(row["peer"], row["link"]) for row in links} == {(peer, link) for peer in (2, 3) for link in (0, 1)}
     first = links[0]

@@ -87,7 +87,7 @@ def in_totem(lines: str) -> dict[str, str]:
         ),
         ({"    provider: corosync_votequorum\n": ""}, 22, "a majority is needed", {}),
         ({"two_node: 1": DEVICE}, 24, "add votes: 1", {"quorum.device.net.host": "10.0.0.9"}),
-        ({"two_node: 1": DEVICE, "}\nquorum {": THIRD}, 29, "stands by", {"quorum.device.votes": "0"}),
+        ({"two_node: 1": DEVICE, "}\nquorum {": THIRD}, 29, "no vote", {"quorum.device.votes": "0"}),
         ({"# written by pcs": "logging {\nto_syslog: true\n}"}, 2, "remove to_syslog", {}),
         ({"# written by pcs": "service {\nname: pacemaker\n}"}, 1, "the section service", {"service.name": None}),
         ({"# written by pcs": "uidgid {\ngid: a\ngid: b\n}"}, 3, "new section", {"uidgid.0.gid": "a"}),

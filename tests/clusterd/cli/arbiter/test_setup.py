@@ -272,7 +272,7 @@ def test_an_arbiter_without_votes(ctl: Ctl, arbiter: ServedNode) -> None:
     status = arbiter.backend.status()
     device = {**status["qdevice"], "votes": 0}
     arbiter.backend.status = lambda: {**status, "qdevice": device}
-    assert "standby" in ctl("qdevice", "status").out
+    assert "no vote" in ctl("qdevice", "status").out
     arbiter.backend.status = lambda: {**status, "qdevice": device, "nodes": status["nodes"][:2]}
     assert "a few seconds" in ctl("qdevice", "status").out
 
