@@ -61,7 +61,7 @@ def add_host(host: NamespaceHost, member: NamespaceHost) -> None:
 
 
 def links(host: NamespaceHost) -> dict[int, str]:
-    return {row["link"]: row["state"] for row in json.loads(host.ctl("links", "--json").stdout)["links"]}
+    return {row["link"]: row["state"] for row in json.loads(host.ctl("link", "list", "--json").stdout)["links"]}
 
 
 def test_a_host_joins_from_behind_its_firewall(tmp_path: Path) -> None:

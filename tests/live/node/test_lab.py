@@ -156,7 +156,7 @@ def test_traffic_moves_to_the_other_link(lab: LabCommand):
     lab.run_json("lab", "cut", 1, 2, "--link", 0)
     deadline = time.monotonic() + 20
     while True:
-        rows = {(row["peer"], row["link"]): row for row in lab.run_on_node(1, "links")["links"]}
+        rows = {(row["peer"], row["link"]): row for row in lab.run_on_node(1, "link", "list")["links"]}
         if rows[2, 0]["state"] == "down" and rows[2, 1]["active"]:
             break
         assert time.monotonic() < deadline

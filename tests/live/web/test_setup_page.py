@@ -49,7 +49,7 @@ def test_r035_two_fresh_hosts_become_a_cluster(tmp_path: Path) -> None:
         assert 'name="password"' in page.get("/continue"), "the next login is that of the cluster"
         assert page.command.wait(20) == 0
         assert members(one) == members(two) == ["hp1", "hp2"]
-        links = json.loads(two.ctl("links", "--json").stdout)["links"]
+        links = json.loads(two.ctl("link", "list", "--json").stdout)["links"]
         assert {link["local"].partition(":")[0] for link in links} == {two.address(0), two.address(1)}
 
 
