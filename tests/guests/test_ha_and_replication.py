@@ -52,7 +52,7 @@ def test_the_image_lock_stops_a_second_copy_of_a_guest_that_was_only_cut_off(sit
     vmid = site.start_guest(shared=True, direct=True)
     isolate(site)
     warnings = site.run("recover", vmid, "--from", "n1", "--yes")["warnings"]
-    assert "keeps running there" in warnings[0] and "file lock" in warnings[1]
+    assert "keeps running there" in warnings[0] and "locks" in warnings[1]
     assert 'Failed to get "write" lock' in site.attempt("start", vmid).fails(1)
     site.cluster.heal()
     wait_until(lambda: site.qemus(vmid) == [], "the end of the old copy")

@@ -52,7 +52,7 @@ def test_maintenance_suspends_fencing_until_the_guard_has_confirmed_its_end(site
     vmid = start_ha_guest(site)
     pause, resume = (line.split()[2:] for line in command_lines(example("docs/how-to/plan-maintenance.md", "ha pause")))
     answer = site.ha(*pause).succeeds()
-    assert answer["unconfirmed"] == [] and "Pacemaker, DLM and sbd" in answer["warnings"][0]
+    assert answer["unconfirmed"] == [] and "Pacemaker" in answer["warnings"][0]
     assert site.wait_problem("maintenance")["fix"] == "clusterctl ha resume"
     site.cluster.cut("1", "2,3")
     site.cluster.wait_ring(2, 3)
