@@ -31,7 +31,7 @@ SERVICES = {  # name -> module, arguments, and a function that the process calls
     "clusterd-compat": ("clusterd.compat.listener.__main__", "pve2", "clusterd.host.systemd:Notifier"),
     "clusterd-qnetd": ("clusterd.qnetd.__main__", "", "clusterd.host.sockets:listen"),
     "clusterd-guests": ("guests.__main__", "", "guests.service.main:run_service"),
-    "guard": ("guests.__main__", "guard", "guests.fencing.fencer:run_guard"),
+    "fencer": ("guests.__main__", "guard", "guests.fencing.fencer:run_fencer"),
 }
 COMMANDS = {  # these keep Python's own format
     "clusterctl": ("clusterd.cli.__main__", "status", "clusterd.cli.parse:parse"),
