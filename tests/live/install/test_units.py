@@ -77,22 +77,22 @@ def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UnitHost]:
 
 @pytest.mark.parametrize("shell", ["sh", "bash"])
 @pytest.mark.parametrize(
-    "script",
+    ("script", "writes"),
     [
-        "echo text > /etc/pve/file",
-        "cat /etc/hosts > /etc/pve/file",
-        "{ /bin/echo one; /bin/echo two; } > /etc/pve/file",
-        "(echo one; /bin/echo two) > /etc/pve/file",
-        "exec > /etc/pve/file; echo one; echo two",
+        ("echo text > /etc/pve/file", 1),
+        ("cat /etc/hosts > /etc/pve/file", 1),
+        ("{ /bin/echo one; /bin/echo two; } > /etc/pve/file", 2),
+        ("(echo one; /bin/echo two) > /etc/pve/file", 2),
+        ("exec > /etc/pve/file; echo one; echo two", 2),
     ],
 )
-def test_a_redirection_is_one_change(script: str, shell: str, served: UnitHost) -> None:
-    """A file that a shell writes is saved once, as a whole. Other nodes never see it empty."""
+def test_each_write_of_a_redirection_is_one_change(script: str, writes: int, shell: str, served: UnitHost) -> None:
+    """Opening the file is not a change of its own, so other nodes never see the file empty."""
     served.sh("rm -f /etc/pve/file")
     for _ in range(2):
         before = served.revision()
         assert served.sh(script, shell).returncode == 0
-        assert served.revision() == before + 1
+        assert served.revision() == before + writes
 
 
 def test_a_shell_can_overwrite_the_configuration(served: UnitHost) -> None:
