@@ -5,7 +5,7 @@
 # NAME.online   set if it downloads packages, and therefore cannot run in a network of its own
 
 AREAS := project transport quorum store daemon simulator mutants node joining arbiter mount guests web network \
-	install compat importing torture fuzz stories device bench pacemaker compiled documented packages cloud vm
+	install compat importing torture fuzz stories device bench pacemaker compiled documented packages cloud vm kvm
 project.tests := $(wildcard tests/test_*.py) tests/harness tests/systemd
 project.then = $(MAKE) check && for version in 3.12 3.13 3.14; do $(PY) -m mypy --python-version $$version || exit; done
 
@@ -71,6 +71,9 @@ cloud.online := yes
 vm.then = place=$$(mktemp -d) && $(PY) -m tests.vm $$place/storage && $(PY) -m tests.vm.guests $$place/guests && rm -r $$place
 vm.online := yes
 
+kvm.tests := tests/kvm
+kvm.online := yes
+
 .PHONY: areas $(addprefix area-,$(AREAS))
 
 areas:
@@ -82,7 +85,7 @@ area_pytest = $(if $(IS_ROOT),$(if $($*.online),,$(ISOLATED))) $(PYTEST) $(if $(
 # Some tests run after the others, and alone. pytest exits with 5 if all of them lack their hardware.
 area-fuzz: venv-fuzz
 area-guests area-web area-compiled: assets
-area-guests: build/linux/guest.qcow2
+area-guests area-kvm: build/linux/guest.qcow2
 $(addprefix area-,$(AREAS)): area-%: build/wheels/stamp
 	@echo "== $*"
 	@$(if $($*.tests),$(area_pytest) $(BY_FILE) -m "not alone")

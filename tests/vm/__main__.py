@@ -11,8 +11,8 @@ from pathlib import Path
 
 from tests.harness.examples import command_lines, example
 from tests.harness.hosts import run_parallel
-from tests.harness.waiting import wait_until
-from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines
+from tests.vm.agent import TIMEOUT
+from tests.vm.machines import Machine, build_cluster, build_system, two_machines
 
 
 def run_on_both(one: Machine, two: Machine, line: str) -> list[str]:
@@ -28,15 +28,9 @@ def follow(one: Machine, two: Machine, lines: list[str]) -> None:
             machine.run(f"echo y | {command}" if command.startswith("mkfs") else command)
 
 
-def wait_for(machine: Machine, line: str) -> None:
-    """Repeat a command line until it succeeds."""
-    wait_until(lambda: machine.attempt(f"sleep 1; {line}")[0] == 0, timeout=TIMEOUT)
-    machine.run(line)
-
-
 def start_cluster(one: Machine, two: Machine) -> None:
     run_on_both(one, two, "systemctl start corosync")
-    wait_for(one, "corosync-quorumtool -s")
+    one.wait_for("corosync-quorumtool -s")
 
 
 def start_dlm(one: Machine, two: Machine) -> None:
@@ -46,9 +40,9 @@ def start_dlm(one: Machine, two: Machine) -> None:
     run_on_both(one, two, "mkdir -p /etc/dlm && echo 'fence_all /bin/false' >/etc/dlm/dlm.conf")
     _, *start = example("docs/how-to/use-shared-storage.md", "apt install").splitlines()  # the image has the packages
     follow(one, two, start)
-    wait_for(two, "corosync-cmapctl -g runtime.config.totem.token | grep '= 3000'")
+    two.wait_for("corosync-cmapctl -g runtime.config.totem.token | grep '= 3000'")
     run_on_both(one, two, "dlm_tool join trial")
-    wait_for(one, "dlm_tool ls trial | grep 'members *1 2'")
+    one.wait_for("dlm_tool ls trial | grep 'members *1 2'")
     run_on_both(one, two, "dlm_tool leave trial")
 
 
@@ -70,7 +64,7 @@ def share_files(one: Machine, two: Machine, kind: str) -> None:
     assert two.run(f"cat /mnt/{kind}/file") == "from n1\n"
     one.run(f"flock -n /mnt/{kind}/file true")
     two.run(f"systemd-run flock /mnt/{kind}/file sh -c 'echo from n2 >/mnt/{kind}/held; sync; sleep infinity'")
-    wait_for(one, f"grep n2 /mnt/{kind}/held")
+    one.wait_for(f"grep n2 /mnt/{kind}/held")
     one.run(f"! flock -n /mnt/{kind}/file true")
 
 
@@ -87,10 +81,10 @@ def use_ocfs2(one: Machine, two: Machine) -> None:
 def recover(one: Machine, two: Machine) -> None:
     """The locks of a dead node are released after it has been fenced, and not before."""
     two.power_off()
-    wait_for(one, "dlm_tool ls | grep 'wait.*fencing'")
+    one.wait_for("dlm_tool ls | grep 'wait.*fencing'")
     one.run("systemd-run flock /mnt/gfs2/file touch /run/locked && sleep 5 && test ! -e /run/locked")
     one.run("dlm_tool fence_ack 2")
-    wait_for(one, "test -e /run/locked")
+    one.wait_for("test -e /run/locked")
     for kind in ("gfs2", "ocfs2"):
         assert one.run(f"flock /mnt/{kind}/file cat /mnt/{kind}/held") == "from n2\n"
         one.run(f"echo alone >/mnt/{kind}/file && sync")
@@ -115,8 +109,8 @@ def start_sbd(one: Machine, two: Machine) -> None:
     """sbd starts with corosync.service, and counts as a program that fences."""
     follow(one, two, example("docs/how-to/use-shared-storage.md", "softdog").splitlines())
     for machine in (one, two):
-        wait_for(machine, "journalctl -u sbd | grep 'Servant cluster is healthy'")
-    wait_for(one, "clusterctl status --verbose | grep 'sbd can fence'")
+        machine.wait_for("journalctl -u sbd | grep 'Servant cluster is healthy'")
+    one.wait_for("clusterctl status --verbose | grep 'sbd can fence'")
 
 
 def reset_by_sbd(one: Machine, two: Machine) -> None:

@@ -14,8 +14,9 @@ from pathlib import Path
 
 from guests.config.ha_settings import DEFAULT_GRACE_PERIOD
 from guests.core.timing import MARGIN
-from tests.vm.__main__ import run_on_both, wait_for
-from tests.vm.machines import TIMEOUT, Machine, build_cluster, build_system, two_machines
+from tests.vm.__main__ import run_on_both
+from tests.vm.agent import TIMEOUT
+from tests.vm.machines import Machine, build_cluster, build_system, two_machines
 
 PACKAGES = ",qemu-system-x86,qemu-utils,thin-provisioning-tools"
 STORAGES = r"lvm: san\n\tvgname san\n\tshared 1\n\nlvmthin: thin\n\tvgname own\n\tthinpool pool\n"
@@ -27,7 +28,7 @@ ARM += " RuntimeWatchdogUSec t 10000000"
 
 def wait_counting(machine: Machine, vmid: int = 100) -> None:
     console = f"/run/clusterd-guests/{vmid}.console"
-    wait_for(machine, f"size=$(stat -c %s {console}) && sleep 1 && [ $(stat -c %s {console}) -gt $size ]")
+    machine.wait_for(f"size=$(stat -c %s {console}) && sleep 1 && [ $(stat -c %s {console}) -gt $size ]")
 
 
 def start_cluster(one: Machine, two: Machine) -> None:
@@ -36,7 +37,7 @@ def start_cluster(one: Machine, two: Machine) -> None:
     pool = "truncate -s 200M /own && vgcreate -q own $(losetup -f --show /own) && lvcreate -q -L 100M -T own/pool"
     run_on_both(one, two, pool)
     run_on_both(one, two, "clusterctl storage allow lvm:san && clusterctl storage allow lvm:own")
-    wait_for(one, f"printf '{STORAGES}' | clusterctl fs put storage.cfg")
+    one.wait_for(f"printf '{STORAGES}' | clusterctl fs put storage.cfg")
 
 
 def move_and_copy_thin_volumes(one: Machine, two: Machine) -> None:
@@ -62,7 +63,7 @@ def kill_guests_of_a_guard_that_hangs(one: Machine, _: Machine) -> None:
     """The host stays, and starts the guest again with a new guard."""
     pid = one.run(f"systemctl show --value -p MainPID {UNIT}").strip()
     one.run("systemctl kill --signal=STOP clusterd-guests-guard")
-    wait_for(one, f"test ! -e /proc/{pid}")
+    one.wait_for(f"test ! -e /proc/{pid}")
     wait_counting(one)
 
 
@@ -74,7 +75,7 @@ def lose_node_1(one: Machine, two: Machine, fault: str) -> None:
     one.process.wait(TIMEOUT)
     reset = time.monotonic() - began
     assert two.attempt(f"systemctl is-active {UNIT}")[0] != 0
-    wait_for(two, f"systemctl is-active {UNIT}")
+    two.wait_for(f"systemctl is-active {UNIT}")
     restart = time.monotonic() - began
     print(f"reset after {reset:.1f} s, restart after {restart:.1f} s")
     assert reset < DEFAULT_GRACE_PERIOD + MARGIN < restart
@@ -87,7 +88,7 @@ def reboot_if_a_guest_cannot_be_killed(one: Machine, two: Machine) -> None:
     lose_node_1(one, two, "dmsetup suspend san-vm--100--disk--0; ip link set eth0 down")
     one.power_on()
     one.run(f"systemctl is-system-running --wait; {ARM}")
-    wait_for(two, "clusterctl guest migrate 100 n1 --online --max-pause 10")
+    two.wait_for("clusterctl guest migrate 100 n1 --online --max-pause 10")
     assert json.loads(two.run("clusterctl guest status 100 --json"))["grace_period_s"] == DEFAULT_GRACE_PERIOD
     wait_counting(one)
 

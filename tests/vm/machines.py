@@ -2,7 +2,7 @@
 
 Each machine boots a fresh Debian 12 with systemd, on which `make install COMPAT=1` has installed this checkout. The
 machines share a network and the disk /dev/vdb, and have no other connection. QEMU emulates the processor, so the host
-does not need KVM. Commands and their results pass through the second serial port.
+does not need KVM.
 
 Emulation is slow, so the cluster is created on simulated hosts with the same names and addresses. Each machine gets the
 files of its node as an archive on the disk /dev/vdc.
@@ -10,11 +10,8 @@ files of its node as an archive on the disk /dev/vdc.
 
 from __future__ import annotations
 
-import json
-import os
 import re
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -24,35 +21,17 @@ from pathlib import Path
 from tests.harness.arbitrated import create_cluster
 from tests.harness.hosts import hosts, run_parallel
 from tests.harness.processes import ROOT
-from tests.harness.waiting import wait_until
+from tests.vm.agent import EmulatedMachine, install_agent
 
 PACKAGES = (
     "linux-image-amd64,systemd,systemd-sysv,udev,dbus,iproute2,procps,python3,python3-cryptography,fuse3,"
     "corosync,dlm-controld,gfs2-utils,lvm2-lockd,ocfs2-tools,sbd,pacemaker,pacemaker-cli-utils"
 )
-TIMEOUT = 300
-"""Seconds for a boot or a command. The emulated processor is slow."""
 SLOWDOWN = 3
 """The machines' clocks run this many times slower than real time, so that default timeouts suffice."""
 _SHARED_DISK_SIZE = 2 << 30
 # On a busy host, the kernel would replace the TSC with a clock that is very slow in an emulator.
 _KERNEL_OPTIONS = "root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off no5lvl tsc=reliable"
-_AGENT = """
-import json, os, subprocess, tty
-port = os.open("/dev/ttyS1", os.O_RDWR | os.O_NOCTTY)
-tty.setraw(port)
-print("accepting commands", flush=True)
-for line in open(port):
-    done = subprocess.run(json.loads(line), shell=True, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-    os.write(port, json.dumps([done.returncode, done.stdout]).encode() + b"\\n")
-"""
-_AGENT_UNIT = """
-[Service]
-ExecStart=/usr/bin/python3 /usr/local/agent.py
-StandardOutput=journal+console
-[Install]
-WantedBy=multi-user.target
-"""
 
 
 def build_system(place: Path, more: str = "") -> None:
@@ -63,12 +42,10 @@ def build_system(place: Path, more: str = "") -> None:
     root.mkdir()
     subprocess.run(["tar", "-xf", image, "-C", root], check=True)
     subprocess.run(["make", "-C", ROOT, "install", "COMPAT=1", f"DESTDIR={root}"], check=True)
-    (root / "usr/local/agent.py").write_text(_AGENT)
-    (root / "etc/systemd/system/agent.service").write_text(_AGENT_UNIT)
+    install_agent(root)
     (root / "etc/hostname").unlink()
     services = ("corosync", "dlm", "lvmlockd", "lvmlocks", "o2cb", "ocfs2", "pacemaker", "sbd", "sbd_remote", "logd")
     subprocess.run(["systemctl", "--quiet", "--root", root, "disable", *services], check=True)
-    subprocess.run(["systemctl", "--quiet", "--root", root, "enable", "agent"], check=True)
     (root / "etc/corosync/corosync.conf").unlink()  # with Debian's example, corosync would keep its unit
     subprocess.run(["chroot", root, "/usr/local/bin/clusterctl", "install", "--compat"], check=True)
     for name in ("vmlinuz", "initrd.img"):
@@ -90,13 +67,13 @@ def build_cluster(place: Path, *changes: tuple[str, ...]) -> None:
 
 
 @cache
-def _tsc_rate() -> int:
+def tsc_rate() -> int:
     """Return the approximate rate of the host's TSC in kHz. An emulated kernel cannot measure it on a busy host."""
     rates = re.findall(r"cpu MHz\s*: (\d+)", Path("/proc/cpuinfo").read_text())
     return int(rates[0]) * 1000
 
 
-class Machine:
+class Machine(EmulatedMachine):
     """A virtual machine. Machine N is called nN, and has the address 10.100.0.N.
 
     place:    the directory of `build_system`. It also gets the machine's disk and the output of its console.
@@ -104,55 +81,25 @@ class Machine:
     """
 
     def __init__(self, number: int, place: Path, watchdog: bool = False) -> None:
+        super().__init__(f"n{number}", place)
         self.number = number
         self.watchdog = watchdog
-        self.name = f"n{number}"
         self.address = f"10.100.0.{number}"
-        self.place = place
-        self.process: subprocess.Popen[bytes] | None = None
 
     def power_on(self) -> None:
         """Boot the machine and configure its network. When it resets itself, `process` ends."""
-        console = self.place / f"{self.name}.log"
-        console.write_text("")
-        # With a thread for each processor, QEMU 7.2 sometimes hangs while the kernel patches its own code at boot.
-        line = f"""qemu-system-x86_64 -accel tcg,thread=single -cpu max -smp 2 -m 1024 -nodefaults -display none
-            -no-reboot -kernel vmlinuz -initrd initrd.img
-            -serial file:{console.name} -serial unix:{self.name}.commands,server=on,wait=off
+        hardware = f"""-cpu max -smp 2 -m 1024 -initrd initrd.img
             -drive if=virtio,format=raw,cache=unsafe,file={self.name}.img
             -drive if=virtio,format=raw,cache=unsafe,file=shared.img,file.locking=off
             -drive if=virtio,format=raw,readonly=on,file={self.name}.tar
             -device virtio-net-pci,netdev=cable,romfile=,mac=02:00:00:00:00:0{self.number}
             -netdev dgram,id=cable,local.type=unix,local.path={self.name}.cable,\
 remote.type=unix,remote.path=n{3 - self.number}.cable"""
-        line += " -device i6300esb" if self.watchdog else ""
-        rate = _tsc_rate() * (1 if self.watchdog else SLOWDOWN)
-        kernel = f"{_KERNEL_OPTIONS} tsc_early_khz={rate} systemd.hostname={self.name}"
-        self.process = subprocess.Popen([*line.split(), "-append", kernel], cwd=self.place)
-        wait_until(lambda: b"accepting commands" in console.read_bytes(), timeout=TIMEOUT)
+        if self.watchdog:
+            hardware += " -device i6300esb"
+        rate = tsc_rate() * (1 if self.watchdog else SLOWDOWN)
+        self.boot(hardware, f"{_KERNEL_OPTIONS} tsc_early_khz={rate}")
         self.run(f"ip address add {self.address}/24 dev eth0 && ip link set eth0 up")
-
-    def power_off(self) -> None:
-        """Kill the machine. Its disks keep what it has written."""
-        if self.process is not None:
-            self.process.kill()
-            self.process.wait()
-
-    def attempt(self, line: str) -> tuple[int, str]:
-        """Run a command line, and return its exit status and output."""
-        with socket.socket(socket.AF_UNIX) as port:
-            port.settimeout(TIMEOUT)
-            port.connect(os.fspath(self.place / f"{self.name}.commands"))
-            port.sendall(json.dumps(line).encode() + b"\n")
-            status, output = json.loads(port.makefile().readline())
-        return status, output
-
-    def run(self, line: str) -> str:
-        """Run a command line that must succeed. Print and return its output."""
-        status, output = self.attempt(line)
-        print(f"{self.name}# {line}\n{output}", end="", flush=True)
-        assert status == 0, f"{self.name}: exit status {status}: {line}"
-        return output
 
 
 @contextmanager
@@ -167,7 +114,7 @@ def two_machines(place: Path, watchdog: bool = False) -> Iterator[tuple[Machine,
     for machine in machines:
         subprocess.run(["cp", "--sparse=always", place / "root.img", place / f"{machine.name}.img"], check=True)
     try:
-        _tsc_rate()  # before the threads, so that both machines get the same rate
+        tsc_rate()  # before the threads, so that both machines get the same rate
         run_parallel(*(machine.power_on for machine in machines))
         for machine in machines:
             machine.run("tar -C / -xf /dev/vdc && chown -R clusterd: /etc/clusterd /var/lib/clusterd")
