@@ -20,11 +20,13 @@ from guests.config.guest_file import DEFAULT_MEMORY, parse_memory, read_keys
 from guests.config.syntax import parse_flag, parse_number, refuse_others, require_match, split_properties
 
 Value = TypeVar("Value")
-LEVEL = 2
+LEVEL = 3
 """The hardware level, which rises whenever a new version builds other hardware from the same file.
 
 A VM keeps its level until its next start. Version 0.4.0 has level 2, the oldest that is supported.
 """
+PROXMOX_CPU_LEVEL = 3
+"""The first level at which a VM gets the same CPU and timers as in Proxmox VE."""
 DEFAULT_DOWN = 180
 """Seconds that a guest gets to shut down."""
 NAME = r"[A-Za-z0-9][A-Za-z0-9.-]{0,127}"
@@ -47,6 +49,7 @@ _OUTSIDE = {
 }
 _TUNING = re.compile(r"cpuunits|cpulimit|affinity|shares|keyboard|migrate_speed|migrate_downtime")
 _UUID = r"[0-9A-Fa-f]{8}(-[0-9A-Fa-f]{4}){3}-[0-9A-Fa-f]{12}"
+_OLD_WINDOWS = {"w2k": 5, "wxp": 5, "w2k3": 5, "wvista": 6, "w2k8": 6}
 _LEVEL_2 = ("+popcnt", "+pni", "+sse4.1", "+sse4.2", "+ssse3")
 _LEVEL_3 = (*_LEVEL_2, "+aes", "+avx", "+avx2", "+bmi1", "+bmi2", "+f16c", "+fma", "+abm", "+movbe", "+xsave")
 _LEVELS = {
@@ -89,7 +92,7 @@ class Machine:
     """The hardware of a VM.
 
     memory:   MiB.
-    cpu:      QEMU's model, followed by features such as `+aes`.
+    cpu:      QEMU's model, followed by features such as `+aes`; empty for the default. See guests/qemu/cpu.py.
     chipset:  QEMU's machine type.
     firmware: None for SeaBIOS.
     display:  QEMU's graphics card, perhaps with properties; "" if the VM has no graphical console.
@@ -112,7 +115,7 @@ class Machine:
     chipset: str
     kvm: bool
     acpi: bool
-    windows: bool
+    ostype: str
     localtime: bool
     firmware: Firmware | None
     display: str
@@ -134,6 +137,13 @@ class Machine:
     startup: Startup
     ignored: tuple[str, ...]
     level: int = LEVEL
+
+    @property
+    def windows(self) -> int:
+        """The version of Windows that `ostype` names, such as 6 for Vista, or 0 for any other system."""
+        if numbered := re.fullmatch(r"win(\d{1,3})", self.ostype, re.ASCII):
+            return int(numbered[1])
+        return _OLD_WINDOWS.get(self.ostype, 0)
 
     def disk(self, key: str) -> Disk | None:
         return next((disk for disk in self.disks if disk.key == key), None)
@@ -177,7 +187,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
     # The order of these reads is the order of the errors in the message.
     disks = reader.read_all(VOLUME_KEY, parse_disk)
     nics = reader.read_all(NIC_KEY, parse_nic)
-    windows = read("ostype", str, "other").startswith("w")
+    ostype = read("ostype", str, "other")
     sockets = read("sockets", _count, "1")
     cores = read("cores", _count, "1")
     read("vcpus", lambda text: require_match(str(sockets * cores), text), str(sockets * cores))
@@ -206,12 +216,12 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
         sockets=sockets,
         cores=cores,
         numa=read("numa", parse_flag, "0"),
-        cpu=read("cpu", _parse_cpu, "kvm64"),
+        cpu=read("cpu", _parse_cpu, ""),
         chipset=chipset,
         kvm=read("kvm", parse_flag, "1"),
         acpi=read("acpi", parse_flag, "1"),
-        windows=windows,
-        localtime=read("localtime", parse_flag, str(int(windows))),
+        ostype=ostype,
+        localtime=read("localtime", parse_flag, "1" if ostype.startswith("w") else "0"),
         firmware=firmware,
         display=display,
         serial_display=serial_display,
@@ -279,6 +289,9 @@ def _count(text: str) -> int:
 
 
 def _parse_cpu(text: str) -> tuple[str, ...]:
+    if not text:
+        return ()
+
     given = split_properties(text, "cputype")
     model = require_match(r"(?!custom-)\w[\w.-]*", given.pop("cputype", "kvm64"))
     flags = [require_match(r"[+-]\w[\w.-]*", flag) for flag in given.pop("flags", "").split(";") if flag]

@@ -13,7 +13,8 @@ from collections.abc import Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from guests.config.devices import EFI_DISK, NIC_MODELS, TPM_DISK, Disk, Nic
-from guests.config.machine import Machine
+from guests.config.machine import PROXMOX_CPU_LEVEL, Machine
+from guests.qemu.cpu import cpu_option
 from guests.qemu.tap import Tap
 from guests.qemu.volumes import Image
 
@@ -42,7 +43,6 @@ _UNALIGNED = 8
 If a block's size is a multiple of 256 KiB, QEMU misses writes after the first round of a migration. The target then
 receives outdated pages.
 """
-_HYPER_V = ("hv_relaxed", "hv_vapic", "hv_time", "hv_spinlocks=0x1fff")
 _FIRST_BOOT_INDEX = 100
 
 Arguments = Iterator[tuple[str, str]]
@@ -197,6 +197,12 @@ def _chipset(machine: Machine) -> Arguments:
     if machine.serial_display:
         properties.append("graphics=off")  # SeaBIOS then uses the serial port as its display and keyboard
 
+    # Windows is slow with the HPET, and its clock jumps if lost ticks of the PIT are delivered late.
+    if machine.windows >= 6 and machine.level >= PROXMOX_CPU_LEVEL:
+        properties.append("hpet=off")
+        if machine.kvm:
+            yield "-global", "kvm-pit.lost_tick_policy=discard"
+
     if machine.firmware:
         properties.append(f"pflash0={FIRMWARE}")
         properties.append(f"pflash1={EFI_DISK}")
@@ -209,16 +215,7 @@ def _chipset(machine: Machine) -> Arguments:
 
 def _cpus(machine: Machine) -> Arguments:
     yield "-accel", "kvm" if machine.kvm else "tcg"
-
-    model, *features = machine.cpu
-    if machine.kvm:
-        if machine.windows:
-            features.extend(_HYPER_V)
-        features.append("enforce")
-    elif model == "host":
-        model = "max"  # `host` requires KVM
-
-    yield "-cpu", ",".join([model, *features])
+    yield "-cpu", cpu_option(machine)
     yield "-smp", f"sockets={machine.sockets},cores={machine.cores},threads=1"
 
 

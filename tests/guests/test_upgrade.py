@@ -42,9 +42,9 @@ def update(site: Site, node: int) -> None:
     site.cluster.wait_complete()
 
 
-def read_devices(site: Site, vmid: int, node: int) -> list[bytes]:
+def read_hardware(site: Site, vmid: int, node: int) -> list[bytes]:
     words = Path(f"/proc/{site.qemu(vmid, node).pid}/cmdline").read_bytes().split(b"\0")
-    return [words[index + 1] for index, word in enumerate(words) if word == b"-device"]
+    return [words[index + 1] for index, word in enumerate(words) if word in (b"-cpu", b"-device")]
 
 
 def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) -> None:  # noqa: F811
@@ -55,14 +55,14 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
 
     def check_on(node: int) -> None:
         site.check_runs_only_on(vmid, node)
-        assert read_devices(site, vmid, node) == devices
+        assert read_hardware(site, vmid, node) == hardware
 
     nic, disk = f"virtio=02:00:00:00:00:01,bridge={BRIDGE},mtu=1", "local:501/vm-501-disk-1.raw,cache=writeback"
     vmid = site.add_guest(form="qcow2", vga="std", net0=nic, virtio1=disk)
     (site.images(vmid, 1) / "vm-501-disk-1.raw").write_bytes(data := os.urandom(1 << 20))
     run_old("start", vmid)
     run_old("replicate", vmid, "n2", "--every", "1d")
-    devices = read_devices(site, vmid, 1)
+    hardware = read_hardware(site, vmid, 1)
     assert [(row["state"], len(row["replicas"])) for row in site.run("list")["guests"]] == [("running", 1)]
 
     update(site, 2)
@@ -82,7 +82,10 @@ def test_a_guest_moves_between_the_versions(former: OtherVersion, site: Site) ->
 
     site.run("start", new := run_old("create", "--demo")["id"])
     site.wait_counting(new)
-    site.run("migrate", new, "n3", "--online")  # started by this version, and moved to the previous one
+    site.attempt("migrate", new, "n3", "--online").fails(6)  # the previous version would give it another CPU
+    site.check_runs_only_on(new, 1)
+    update(site, 3)
+    site.run("migrate", new, "n3", "--online")
     site.check_runs_only_on(new, 3)
 
 
