@@ -23,7 +23,14 @@ _CLOSE_ON_EXEC = 1  # MFD_CLOEXEC
 _SOCKET_LEVEL, _PEER_GROUPS = 1, 59  # SOL_SOCKET, SO_PEERGROUPS
 _AMBIENT, _CLEAR_ALL = 47, 4  # PR_CAP_AMBIENT, PR_CAP_AMBIENT_CLEAR_ALL
 _SET_DUMPABLE, _SET_SECCOMP, _SET_NO_NEW_PRIVS, _FILTER = 4, 22, 38, 2  # of prctl(2)
-_SET_MOUNT, _NEW_MOUNTS, _RECURSIVE, _READ_ONLY, _SLAVE = 442, 0x20000, 0x8000, 1, 1 << 19  # of mount_setattr(2)
+_NEW_MOUNTS = 0x20000  # CLONE_NEWNS
+_BIND = 1 << 12  # MS_BIND
+_WITH_SUBMOUNTS = 1 << 14  # MS_REC
+_SLAVE = 1 << 19  # MS_SLAVE
+_DETACH = 2  # MNT_DETACH
+_SET_MOUNT = 442  # the number of mount_setattr(2)
+_RECURSIVE = 0x8000  # AT_RECURSIVE
+_READ_ONLY = 1  # MOUNT_ATTR_RDONLY
 _SET_USER = {"x86_64": (116, 119, 117), "aarch64": (159, 149, 147)}  # setgroups, setresgid, setresuid
 
 
@@ -96,13 +103,38 @@ def filter_system_calls(program: bytes) -> None:
     _call("prctl", _SET_SECCOMP, _FILTER, program, 0, 0)
 
 
-def make_mounts_read_only() -> None:
-    """Give this process its own read-only view of all file systems. Files that are already open stay writable.
-
-    Raises OSError on failure. On kernels older than Linux 5.12, the error code is ENOSYS.
-    """
+def detach_mounts() -> None:
+    """Give this process a mount namespace of its own, whose changes no other process sees. Raises OSError."""
     _call("unshare", _NEW_MOUNTS)
-    attributes = array("Q", [_READ_ONLY, 0, _SLAVE, 0]).tobytes()
+    _call("mount", 0, b"/", 0, _WITH_SUBMOUNTS | _SLAVE, 0)
+
+
+def mount_tmpfs(place: os.PathLike[str]) -> None:
+    """Mount an empty file system in memory, to which only root can write. Raises OSError."""
+    _call("mount", b"tmpfs", os.fsencode(place), b"tmpfs", 0, b"mode=755")
+
+
+def bind_mount(source: os.PathLike[str], place: os.PathLike[str]) -> None:
+    """Make a file, or a directory with all mounts below it, appear in a second place. Raises OSError."""
+    _call("mount", os.fsencode(source), os.fsencode(place), 0, _BIND | _WITH_SUBMOUNTS, 0)
+
+
+def make_working_directory_root() -> None:
+    """Make the working directory, which must be a mount point, the root, and unmount all that is outside of it.
+
+    Call `detach_mounts` first. Raises OSError. Source: pivot_root(2), "NOTES".
+    """
+    _call("pivot_root", b".", b".")
+    _call("umount2", b".", _DETACH)
+    os.chdir("/")
+
+
+def make_mounts_read_only() -> None:
+    """Make all file systems read-only for this process. Files that are already open stay writable.
+
+    Call `detach_mounts` first. Raises OSError. On kernels older than Linux 5.12, the error code is ENOSYS.
+    """
+    attributes = array("Q", [_READ_ONLY, 0, 0, 0]).tobytes()
     _call("syscall", _SET_MOUNT, -1, b"/", _RECURSIVE, attributes, len(attributes))
 
 

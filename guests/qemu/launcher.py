@@ -2,7 +2,7 @@
 
 The sandbox gives QEMU no root privileges and no access to files or the network. With systemd, each QEMU process runs in
 an instance of clusterd-guest@.service, with its own user, control group and sandbox. Without systemd, and in labs, it
-is an ordinary process. If root starts that process, it runs as `nobody` in an empty network namespace.
+is an ordinary process. If root starts that process, it runs as `nobody`, with an empty root directory and network.
 
 In both cases, starter.py executes QEMU and applies the limits that do not require a control group.
 """

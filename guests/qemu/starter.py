@@ -23,6 +23,7 @@ from clusterd.control import sockets
 from clusterd.host import kernel
 from guests.qemu.agent import request_shutdown
 from guests.qemu.call_filter import install_filter
+from guests.qemu.empty_root import enter_empty_root
 from guests.qemu.output import relay_output
 from guests.qemu.paths import HostPaths, read_record
 from guests.qemu.tpm import start_tpm
@@ -107,7 +108,7 @@ def _renumber_descriptors(received: list[int], numbers: list[int]) -> None:
 
 
 def _restrict(limits: list[tuple[int, int]]) -> None:
-    """Apply the resource limits and the system call filter to this process.
+    """Apply the resource limits, the empty root and the system call filter to this process.
 
     QEMU inherits Python's setting to ignore SIGXFSZ, so exceeding the file size limit does not kill QEMU.
     """
@@ -118,9 +119,9 @@ def _restrict(limits: list[tuple[int, int]]) -> None:
 
     if os.geteuid() == 0:  # there is no unit
         try:
-            kernel.make_mounts_read_only()
+            enter_empty_root()
         except OSError as error:
-            os.write(2, f"warning: QEMU can write to /tmp and /dev/shm: {error.strerror}\n".encode())
+            raise SystemExit(f"cannot hide the host's files from QEMU: {error}") from None
 
     install_filter()
 

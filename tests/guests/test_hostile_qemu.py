@@ -48,7 +48,7 @@ for name, attempt in {
     "address": lambda: fcntl.ioctl(console, 0x8924, bytes(40)),  # SIOCSIFHWADDR; without the filter, ENOTTY
     "persist": lambda: fcntl.ioctl(console, 0x400454CB, 1),  # TUNSETPERSIST
     "attach": lambda: fcntl.ioctl(console, 0x400454CA, bytes(40)),  # TUNSETIFF
-    "create": lambda: os.close(os.open("/dev/shm", os.O_TMPFILE | os.O_WRONLY)),
+    "create": lambda: os.close(os.open("/dev/shm" if os.path.exists("/dev/shm") else "/", os.O_TMPFILE | os.O_WRONLY)),
 }.items():
     try:
         attempt()
@@ -72,7 +72,7 @@ def test_the_limits_hold_without_systemd_and_without_the_service(tmp_path: Path,
         given = launcher.Descriptors({}, {"scsi0": launcher._keep_image(opened, disk)}, {}, console)
         return ["-I", "-S", "-c", ATTACK, str(console), str(disk.descriptors[1])], given
 
-    monkeypatch.setattr(launcher, "find_program", lambda _: sys.executable)
+    monkeypatch.setattr(launcher, "find_program", lambda _: os.path.realpath(sys.executable))
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
     starting: Any = launcher.Launcher(paths, None, lambda: None)  # type: ignore[arg-type]
     os.waitpid(starting._spawn(paths.run / "1", paths.log(1), None, {}, prepare).pid, 0)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.guests.sandbox import check_empty_root
 from tests.guests.site import needs_qemu
 from tests.harness.examples import example
 from tests.harness.hosts import NamespaceHost, hosts, run_parallel
@@ -91,12 +92,11 @@ def test_qemu_has_no_root_no_files_and_no_network(nodes: list[NamespaceHost]) ->
     assert (int(status["CapBnd"], 16), status["NoNewPrivs"], status["Seccomp"]) == (0, "1", "2")
     assert f"/clusterd-guests.slice/{UNIT}" in host.run("cat", f"/proc/{pid}/cgroup").stdout
     assert "eth0" not in host.run("cat", f"/proc/{pid}/net/dev").stdout
-    for hidden in ("var/lib/vz", "run/clusterd", "run/clusterd-guests", "etc/pve/nodes"):
-        assert host.run("test", "-e", f"/{hidden}").returncode == 0
-        assert host.run("test", "-e", f"/proc/{pid}/root/{hidden}", check=False).returncode == 1
-    for place in ("/tmp", "/var/tmp", "/dev/shm", "/dev/mqueue", "/run"):
-        user = "nsenter", "--target", pid, "--mount", "--setuid", status["Uid"].split()[0]
-        assert host.run(*user, "touch", f"{place}/x", check=False).returncode == 1
+    host.run_line("echo secret >/etc/other-disk && chmod 644 /etc/other-disk")
+    check_empty_root(lambda line: host.run_line(line).stdout, "/run/clusterd-guests/106", "/etc/other-disk")
+    user = "nsenter", "--target", pid, "--mount", "--setuid", status["Uid"].split()[0]
+    search = "find / -path /proc -prune -o -path /sys -prune -o -path /usr -prune -o -type d -writable -print"
+    assert host.run(*user, "sh", "-c", f"{search} 2>/dev/null; echo done").stdout == "done\n"
     assert host.run(*user, "sh", "-c", ": </dev/ptmx", check=False).returncode != 0
     assert "infinity" not in host.run("systemctl", "show", "--property=MemoryMax,TasksMax", UNIT).stdout
     assert not any(host.run("readlink", f"/proc/{pid}/fd/{one}").stdout.startswith(("/", "socket")) for one in "12")

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.guests.sandbox import check_empty_root
 from tests.harness.processes import ROOT
 from tests.harness.waiting import wait_until
 from tests.kvm.host import LINUX, boot_host, build_host
@@ -90,6 +91,10 @@ def test_a_vm_uses_kvm_and_vhost_and_is_backed_up_while_it_writes(host: Emulated
     assert "anon_inode:kvm-vcpu:0" in host.run(f"ls -l /proc/{pid}/fd")
     assert f"vhost-{pid}" in host.run("ps -eLo comm").split()
 
+    assert "lahf_lm" in linux.run("grep flags /proc/cpuinfo").split()
+    host.run("mkdir -p /tank && echo secret >/tank/other-disk && chmod -R a+rX /tank")
+    check_empty_root(host.run, f"/run/clusterd-guests/{linux.vmid}", "/tank/other-disk")
+
     linux.run("writer /data/blocks </dev/null >/dev/null 2>&1 &")
     linux.check_writer()
     linux.run("echo only-in-the-cache >/data/late")
@@ -114,3 +119,10 @@ def test_stopping_the_unit_presses_the_power_button(host: EmulatedMachine, linux
 
     linux.start()
     assert linux.run("cat /data/late") == "only-in-the-cache"
+
+
+def test_kvm_accepts_the_hardware_for_windows(host: EmulatedMachine) -> None:
+    vmid = run_guest_command(host, "create --demo")["id"]
+    host.run(f"clusterctl guest set {vmid} kvm=1 {CPU} ostype=win11 && clusterctl guest start {vmid}")
+    host.wait_for(f"grep '^10' /run/clusterd-guests/{vmid}.console")
+    host.run(f"clusterctl guest stop {vmid}")

@@ -40,7 +40,7 @@ def rendered(unit: Path, folder: Path) -> Path:
     for program in {unit.stem.removesuffix("@"), "clusterctl", "clusterd-compat", "clusterd-guests"}:
         (bindir / program).symlink_to(sys.executable)
     copy = folder / unit.name
-    copy.write_text(unit.read_text().replace("@BINDIR@", str(bindir)))
+    copy.write_text(unit.read_text().replace("@BINDIR@", str(bindir)).replace("@PYTHON_PATHS@", ""))
     return copy
 
 

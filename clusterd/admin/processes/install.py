@@ -241,11 +241,25 @@ def _texts(target: InstallTarget, scripts: dict[str, str]) -> Iterator[tuple[Pat
     if target.staging or not (PACKAGED / "current").exists():  # otherwise they belong to the Debian package
         yield from update_tools.list_files(target.prefix / "bin")
     for unit in _units():
-        yield Path("/etc/systemd/system", unit.name), unit.read_text().replace("@BINDIR@", str(target.programs))
+        text = unit.read_text().replace("@BINDIR@", str(target.programs))
+        text = text.replace(" @PYTHON_PATHS@", "".join(f' "{path}"' for path in _python_paths(target)))
+        yield Path("/etc/systemd/system", unit.name), text
     for shell, script in scripts.items():
         yield target.prefix / "share" / _COMPLETION[shell], f"{script}\n"
     for file in sorted(Path(clusterd.__file__).parent.glob("web/monitoring/*")):
         yield target.prefix / SHARED / file.name, file.read_text()
+
+
+def _python_paths(target: InstallTarget) -> list[Path]:
+    """Return the directories outside of /usr that a unit with an empty root needs in order to run the program."""
+    code = Path(clusterd.__file__).parents[1]
+    needed = set()
+    for path in (Path(sys.prefix), Path(sys.base_prefix), code):
+        for variant in (path, path.resolve()):
+            needed.add(Path(str(variant).removeprefix(target.staging)))
+
+    outermost = [path for path in needed if needed.isdisjoint(path.parents)]
+    return sorted(path for path in outermost if not path.is_relative_to("/usr"))
 
 
 def _units() -> list[Path]:
