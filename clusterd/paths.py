@@ -10,6 +10,7 @@ HA_GUESTS, HELD_GUESTS, AWAY_GUESTS = "ha/guests", "ha/held", "ha/away"
 AFFINITY_RULES, BACKUP_PLANS = "ha/placement", "ha/backups"
 SUSPENDED_HA = "ha/unprotected"
 HA_PAUSE, STORAGE_SECRETS = "ha/maintenance", "priv/storage"
+GUEST_PASSWORDS = "priv/cipassword"
 LOCKS, LEASES = "priv/lock", "priv/lease"
 """The store enforces rules for these two directories (cfs/tree/locks.py, cfs/tree/leases.py)."""
 
@@ -121,6 +122,11 @@ def backup_plan_path(vmid: int) -> str:
 def away_path(vmid: int) -> str:
     """Return the path of the file that says where a guest belongs after maintenance (guests/cluster/homes.py)."""
     return f"{AWAY_GUESTS}/{vmid}"
+
+
+def guest_password_path(vmid: int) -> str:
+    """Return the path of a VM's password for cloud-init (guests/config/password.py)."""
+    return f"{GUEST_PASSWORDS}/{vmid}"
 
 
 def firewall_path(vmid: int) -> str:

@@ -9,7 +9,7 @@ from typing import Any, Literal, NamedTuple, TypedDict
 from clusterd.client import ClientError, Conflict, Failed
 from clusterd.text import join_first
 from guests.admin.session import Session
-from guests.cluster import boot_order, tree
+from guests.cluster import boot_order, passwords, tree
 from guests.config.machine import parse_machine
 
 
@@ -68,6 +68,7 @@ async def reboot(session: Session, vmid: int, timeout: int | None, start: str) -
     # Refuse an invalid file before the shutdown, because the guest could not start again.
     guest = await session.read_guest(vmid)
     parse_machine(vmid, guest.text)
+    await passwords.require_revealed(session.cluster, guest)
 
     shutdown = await switch(session, vmid, "shutdown", timeout=timeout, force=False)
     if not shutdown["changed"]:

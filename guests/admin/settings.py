@@ -3,28 +3,25 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Mapping
 from contextlib import ExitStack
 from typing import Any, TypedDict
 
 from clusterd.client import NotFound, UsageError
-from clusterd.host.deadlines import PROGRAM_TIMEOUT
 from clusterd.paths import STORAGES
 from clusterd.text import format_size, join_names
+from guests.admin.passwords import hash_password, require_updated_nodes
 from guests.admin.session import Session
 from guests.cluster import tree
 from guests.config.devices import DISK_KEY
 from guests.config.editing import volume_of
 from guests.config.storage import Storages
 from guests.qemu.image_import import examine_image, find_paths, write_image
-from guests.qemu.programs import find_program
 
 Settings = Mapping[str, str | None]
 """Key -> its new value, or None to remove it. See `change` in guests/service/lifecycle/settings.py."""
 _FILE_SOURCE = re.compile(r"(?:^|,)import-from=(?![A-Za-z][\w.-]*:)([^,]+)")
 """Finds the path in an `import-from` that names a file, and not a volume."""
-_PASSWORD_HASH = re.compile(r"\$\w+\$.+\$")
 
 
 class Changed(TypedDict):
@@ -77,6 +74,9 @@ async def send_settings(
     reads_files: True to let `import-from` name a file of this host. Never allow that for a request from the network.
     """
     settings = _normalize(settings)
+    if settings.get("cipassword"):
+        await require_updated_nodes(session)
+
     paths = _find_imported_files(settings)
     if paths:
         if not reads_files:
@@ -112,9 +112,8 @@ def _normalize(settings: Settings) -> Settings:
         real_key = "ide2" if key == "cdrom" else key
         normalized[real_key] = value
 
-    password = normalized.get("cipassword")
-    if password and not _PASSWORD_HASH.match(password):
-        normalized["cipassword"] = _hash_password(password)
+    if password := normalized.get("cipassword"):
+        normalized["cipassword"] = hash_password(password)
     return normalized
 
 
@@ -125,17 +124,6 @@ def _find_imported_files(settings: Settings) -> dict[str, str]:
         if match := _FILE_SOURCE.search(value or ""):
             paths[key] = match[1]
     return paths
-
-
-def _hash_password(password: str) -> str:
-    """Return a hash for /etc/shadow, because viewers can read a guest's file."""
-    command = [find_program("openssl"), "passwd", "-6", "-stdin"]
-    process = subprocess.run(
-        command, input=password, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT, check=False
-    )
-    if process.returncode or len(process.stdout.split()) != 1:
-        raise UsageError("cipassword: openssl cannot hash this password", "use a single line, or give a hash")
-    return process.stdout.strip()
 
 
 async def eject(session: Session, vmid: int, drive: str | None) -> Changed:

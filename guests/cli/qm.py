@@ -26,6 +26,7 @@ from guests.cli.runner import with_session
 from guests.cli.settings import read_pairs
 from guests.cluster import tree
 from guests.cluster.overview import read_overview
+from guests.config import password
 from guests.config.machine import parse_machine
 
 _VMID = Parameter("vmid", "The ID of the VM.", "<integer> (100 - 999999999)", integer(1))
@@ -285,7 +286,7 @@ async def _print_status(ui: Terminal, session: Session, vmid: int) -> None:
 @with_session
 async def _print_config(ui: Terminal, session: Session, vmid: int) -> None:
     guest = await session.read_guest(vmid)
-    keys = {key: "*" * 10 if key == "cipassword" else value for key, value in sorted(guest.keys.items())}
+    keys = dict(sorted(password.mask(guest.keys).items()))
     write("".join(printable(f"{key}: {value}") + "\n" for key, value in keys.items()))
 
 

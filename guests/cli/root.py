@@ -13,6 +13,7 @@ GUEST = Group(
         "set": "guests.cli.settings:set_keys",
         "import": "guests.cli.settings:import_disk",
         **{word: f"guests.cli.settings:{word}" for word in ("resize", "eject", "template")},
+        "hide-passwords": "guests.cli.settings:hide_passwords",
         "clone": "guests.cli.create:clone",
         "destroy": "guests.cli.create:destroy",
         "renumber": "guests.cli.create:renumber",

@@ -1,4 +1,4 @@
-"""`guest set`, `import`, `resize`, `eject` and `template`."""
+"""`guest set`, `import`, `resize`, `eject`, `template` and `hide-passwords`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from clusterd.cli.steps import is_interactive, prompt_secret, read_secret
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, Value
 from clusterd.client import UsageError
-from guests.admin import settings
+from guests.admin import passwords, settings
 from guests.admin.session import Session
 from guests.cli.runner import ask_user, guest_id, print_result, with_session
 from guests.config.editing import UNUSED_KEY, parse_size
@@ -117,3 +117,15 @@ async def template(ui: Terminal, session: Session, vmid: int) -> None:
     """Turn a stopped guest into a template for clones."""
     result = await settings.change(session, vmid, {"template": "1"})
     print_result(ui, result, f"To clone it, run: clusterctl guest clone {vmid}")
+
+
+@command
+@with_session
+async def hide_passwords(ui: Terminal, session: Session) -> None:
+    """Move cloud-init passwords to private files.
+
+    Proxmox VE and clusterd 0.4.0 store cipassword in a VM's configuration file,
+    which viewers can read. This command moves the passwords of all VMs, and
+    removes those of snapshots. The VMs keep running, and notice no change.
+    """
+    print_result(ui, await passwords.hide_passwords(session))

@@ -21,6 +21,7 @@ from guests.admin.summaries import describe_rule
 from guests.cli.runner import guest_id, with_session
 from guests.cluster import tree
 from guests.cluster.overview import GuestRow, ReplicaRow, describe_hardware, describe_state, find_ignored, read_overview
+from guests.config import password
 from guests.config.backup_plan import parse_plan
 
 if TYPE_CHECKING:
@@ -71,7 +72,7 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
         )
 
     more = {"not_applied": find_ignored(guest)[0], "backups": plan and plan._asdict()}
-    ui.print_answer({**row, "path": guest.path, "config": guest.keys, **more}, human)
+    ui.print_answer({**row, "path": guest.path, "config": password.mask(guest.keys), **more}, human)
 
 
 @command

@@ -24,6 +24,7 @@ from clusterd.paths import (
     away_path,
     backup_plan_path,
     closing_paths,
+    guest_password_path,
     guests_folder,
     hold_path,
     maintenance_path,
@@ -40,7 +41,7 @@ from guests.config.suspended_ha import format_suspended_ha, parse_suspended_ha
 if TYPE_CHECKING:
     from clusterd.control.responses.status import Node
 
-MARKS = (ha_settings_path, hold_path, away_path, rule_path, backup_plan_path)
+MARKS = (ha_settings_path, hold_path, away_path, rule_path, backup_plan_path, guest_password_path)
 """Each function takes a VMID, and returns the path of a file that belongs to that guest and must not outlive it."""
 _BATCH = 100  # files per request
 _RETRY = 0.1  # seconds between attempts while the outcome cannot be known

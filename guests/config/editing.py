@@ -15,7 +15,7 @@ from guests.config.syntax import split_properties
 UNUSED_KEY = re.compile(r"unused\d{1,3}", re.ASCII)
 MAX_SIZE = 1 << 50  # bytes
 _UNITS = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
-_NOT_COPIED = re.compile(r"unused\d+|lock|parent")
+_NOT_COPIED = re.compile(r"unused\d+|lock|parent|cipassword-id")
 _AT_ONCE = re.compile(rf"{UNUSED_KEY.pattern}|description|tags|meta|parent|onboot|protection|lock|startup")
 
 

@@ -40,7 +40,7 @@ CONTROLLERS = {
 }
 """The value of scsihw -> QEMU's device."""
 _DISPLAYS = {"std": "VGA", "cirrus": "cirrus-vga", "qxl": "qxl-vga", "vmware": "vmware-svga", "virtio": "virtio-vga"}
-_NOTES = re.compile(r"description|tags|meta|parent|onboot|protection|template|lock|hotplug|unused\d+")
+_NOTES = re.compile(r"description|tags|meta|parent|onboot|protection|template|lock|hotplug|unused\d+|cipassword-id")
 _OUTSIDE = {
     r"hostpci\d+": "passthrough is",
     r"usb\d+": "USB devices are",

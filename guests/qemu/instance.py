@@ -32,7 +32,7 @@ _STATE_EVENTS = {"STOP": "paused", "RESUME": "running", "SUSPEND": "suspended", 
 class Instance:
     """A QEMU process.
 
-    text:        the VM's configuration file at the time QEMU started.
+    text:        the VM's configuration file at the time QEMU started, with its password (guests/config/password.py).
     since:       Unix time at which QEMU started.
     sizes:       disk key -> size in bytes.
     level:       the level of the VM's hardware (guests/config/machine.py).

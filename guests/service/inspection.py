@@ -18,15 +18,16 @@ from typing import TYPE_CHECKING, NamedTuple
 from clusterd.client import ClientError, ConfigRefused
 from clusterd.paths import HA_FOLDER, STORAGES
 from clusterd.text import format_size, join_first, label_list
-from guests.cluster import tree
+from guests.cluster import passwords, tree
 from guests.cluster.failover_nodes import RULE_FORBIDS, Candidates, find_cached_disks, read_candidates
 from guests.cluster.overview import find_other_manager
 from guests.cluster.reports import Trouble
 from guests.cluster.tree import Guest
+from guests.config import password
 from guests.config.affinity import Rules
 from guests.config.devices import Nic
 from guests.config.editing import find_pending
-from guests.config.guest_file import is_set
+from guests.config.guest_file import is_set, read_keys
 from guests.config.machine import Machine, parse_machine
 from guests.config.storage import Storages
 from guests.core.duties import find_crowded_out
@@ -148,8 +149,12 @@ class Inspector:
         for guest in own:
             if instance := host.running(guest.vmid):
                 running[guest] = instance
-        pending = {guest.vmid: find_pending(instance.text, guest.text) for guest, instance in running.items()}
+        revealed = await passwords.reveal_all(host.cluster, own)
+        pending = {guest.vmid: find_pending(instance.text, revealed[guest.vmid]) for guest, instance in running.items()}
         troubles = await self._find_troubles(facts, own, running)
+        troubles += _check_lost_passwords(revealed)
+        if not await passwords.find_outdated_nodes(host.cluster):  # until then, no password can be moved
+            troubles += _check_exposed_passwords(own)
 
         if unable != host.unable or pending != host.pending:
             host.unable = unable
@@ -400,6 +405,23 @@ def _check_memory(facts: _Facts, running: list[Guest]) -> Iterator[Trouble]:
     text += f": its HA guests and replicated guests need {total} in total, and {left}"
     fix = "Stop guests on those nodes, or remove some guests from HA"
     yield Trouble("warning", text, fix, code="guest_no_standby")
+
+
+def _check_exposed_passwords(own: list[Guest]) -> Iterator[Trouble]:
+    """Yield one problem for all of this node's guests whose files have a password."""
+    exposed = [guest.vmid for guest in own if password.is_exposed(guest.text)]
+    if exposed:
+        text = f"viewers can read cipassword in the configuration of {label_list('VM', exposed)}"
+        yield Trouble("warning", text, "clusterctl guest hide-passwords", code="guest_password_exposed")
+
+
+def _check_lost_passwords(revealed: dict[int, str]) -> Iterator[Trouble]:
+    """Yield one problem for all guests whose private password is missing. revealed: see `passwords.reveal_all`."""
+    lost = [vmid for vmid, text in revealed.items() if password.ID_KEY in read_keys(text)]
+    if lost:
+        text = f"{label_list('VM', lost)} cannot be started or cloned: the cloud-init password is missing"
+        fix = f"clusterctl guest set {lost[0]} cipassword=-"
+        yield Trouble("error", text, fix, code="guest_password_lost")
 
 
 def _check_proxmox_resources(facts: _Facts, own: list[Guest], resources: str) -> Iterator[Trouble]:

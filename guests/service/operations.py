@@ -27,6 +27,7 @@ Operation = Callable[..., Awaitable[Answer]]
 OPERATIONS: dict[str, Operation] = {
     "define": create_destroy.define,
     "set": settings.change,
+    "hide-password": settings.hide_password,
     "resize": resize.resize,
     "clone": clone.clone,
     "backup": backups.back_up,

@@ -64,8 +64,26 @@ def test_the_usual_sequence_for_a_cloud_image(site: Site, image: Path, tmp_path:
     site.check_runs_only_on(123, 1)
     keys = keys_of(site, 123)
     assert keys["scsi0"] == "local:9000/vm-9000-disk-0.qcow2/123/vm-123-disk-0.qcow2,size=1025M"
-    assert keys["ide2"] == "local:123/vm-123-cloudinit.qcow2,media=cdrom" and keys["cipassword"].startswith("$6$")
+    assert keys["ide2"] == "local:123/vm-123-cloudinit.qcow2,media=cdrom" and keys["cipassword"] == "*" * 10
+    assert " $6$" in site.read("priv/cipassword/123") and "$6$" not in site.read(guest_path("n1", 123))
     assert not {"template", "unused0"} & keys.keys() and "$6$" not in qm(site, "config 123")
+
+
+@pytest.mark.needs("genisoimage", "openssl")
+def test_the_password_of_a_running_vm_is_hidden_and_replaced(site: Site) -> None:
+    plain = "$ecret$pa$$word"
+    vmid = site.start_guest(shared=True, ide2="shared:cloudinit,media=cdrom", cipassword=plain)
+    assert plain not in str(site.run("status", vmid))
+    assert site.wait_problem("guest_password_exposed")["fix"] == "clusterctl guest hide-passwords"
+
+    assert site.run("hide-passwords")["guests"] == [vmid]
+    assert plain not in site.read(guest_path("n1", vmid))
+    assert not site.run("hide-passwords")["changed"]
+
+    assert site.run("set", vmid, f"cipassword={plain}")["pending"] == ["cipassword"]
+    assert " $6$" in site.read(f"priv/cipassword/{vmid}")
+    site.run("migrate", vmid, "n2", "--online")
+    site.check_runs_only_on(vmid, 2)
 
 
 @pytest.mark.needs("genisoimage")

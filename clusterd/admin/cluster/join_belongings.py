@@ -20,12 +20,14 @@ from clusterd.config.section_file import Section, parse_sections
 from clusterd.paths import (
     AFFINITY_RULES,
     BACKUP_PLANS,
+    GUEST_PASSWORDS,
     HA_GUESTS,
     HELD_GUESTS,
     REPLICATION_JOBS,
     STORAGE_SECRETS,
     STORAGES,
     firewall_path,
+    guest_password_path,
     hold_path,
     node_folder,
 )
@@ -35,7 +37,7 @@ from clusterd.text import join_first
 
 _STAYING = HA_GUESTS, AFFINITY_RULES, BACKUP_PLANS
 _RELATED = re.compile(
-    rf"{STORAGES}|{REPLICATION_JOBS}|({'|'.join(_STAYING)}|{HELD_GUESTS}|firewall|priv/storage)/[^/]+"
+    rf"{STORAGES}|{REPLICATION_JOBS}|({'|'.join(_STAYING)}|{HELD_GUESTS}|{GUEST_PASSWORDS}|firewall|priv/storage)/[^/]+"
 )
 _PART_BYTES = 1024  # more than the paths and headers of one guest in a transaction
 
@@ -49,6 +51,7 @@ class Belongings:
     protected: the guests that this host kills if its daemon stays away.
     left:      the files about these guests and storages that do not come along.
     others:    `ID of NODE` for each guest of another node, left over from a cluster that this host has left.
+    passwords: number -> the content of the guest's private file with its password for cloud-init.
     """
 
     guests: Mapping[int, tuple[str, bytes]] = field(default_factory=dict)
@@ -57,6 +60,7 @@ class Belongings:
     protected: tuple[int, ...] = ()
     left: tuple[str, ...] = ()
     others: tuple[str, ...] = ()
+    passwords: Mapping[int, bytes] = field(default_factory=dict, repr=False)
 
     def describe(self) -> dict[str, Any]:
         """Return the field `belongings` of a join request (clusterd/control/requests/joining.py)."""
@@ -121,6 +125,7 @@ def read_belongings(paths: NodePaths, names: Collection[str]) -> Belongings:
         protected=tuple(number for number, mark in marks.items() if re.search(rb"^node: *[1-9]", mark, re.M)),
         left=tuple(sorted(files.keys() & set(left) - {STORAGES})),
         others=tuple(f"{one.number} of {one.node}" for one in found if one.node not in names),
+        passwords={number: files[path] for number in guests if (path := guest_password_path(number)) in files},
     )
 
 
@@ -151,7 +156,12 @@ def write_guests(client: Client, node: str, own: Belongings) -> None:
         client.transaction([{"op": "mkdir", "path": HELD_GUESTS, "parents": True}, *holds])
     parts, size = list[dict[str, Any]](), 0
     for file in (file for file in found["files"] if file["data"] == PLACEHOLDER):
-        data = own.guests[numbers[file["path"]]][1]
+        number = numbers[file["path"]]
+        if number in own.passwords:  # before the guest's file, which refers to it
+            client.mkdir(GUEST_PASSWORDS, parents=True)
+            client.put(guest_password_path(number), own.passwords[number])
+
+        data = own.guests[number][1]
         if parts and size + len(data) + _PART_BYTES > INLINE_BYTES:  # a larger file can only be written alone
             client.transaction(parts)
             parts, size = [], 0

@@ -23,7 +23,16 @@ from clusterd.config.section_file import Section
 from clusterd.control.requests.files import Part
 from clusterd.control.requests.joining import JoiningGuest, JoiningHost
 from clusterd.control.responses.cluster import JoinProblem
-from clusterd.paths import HA_GUESTS, STORAGES, away_path, backup_plan_path, hold_path, node_folder, rule_path
+from clusterd.paths import (
+    HA_GUESTS,
+    STORAGES,
+    away_path,
+    backup_plan_path,
+    guest_password_path,
+    hold_path,
+    node_folder,
+    rule_path,
+)
 
 
 class Reserved(NamedTuple):
@@ -61,7 +70,7 @@ def plan_release(state: TreeState, name: str, reserved: Reserved) -> Reservation
     plan = Reservation()
     for guest in map(parse_guest_path, reserved.guests):
         if guest is not None and guest.node == name and state.get(guest.path) is not None:
-            paths = guest.path, hold_path(guest.number)
+            paths = guest.path, hold_path(guest.number), guest_password_path(guest.number)
             plan.parts += [Part(op="rm", path=path) for path in paths if _is_file(state, path)]
     _write_storages(plan, state, _without_host(_read(state, STORAGES), name, reserved))
     return plan

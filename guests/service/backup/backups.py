@@ -14,10 +14,10 @@ from typing import Literal
 from clusterd.client import ClientError, ConfigRefused, Failed, NoDaemon, NoQuorum, UsageError
 from clusterd.paths import BACKUP_PLANS
 from clusterd.text import format_size
-from guests.cluster import tree
+from guests.cluster import passwords, tree
 from guests.cluster.overview import find_other_manager
 from guests.cluster.reports import Trouble
-from guests.config import editing
+from guests.config import editing, password
 from guests.config.backup_plan import BackupPlan, parse_plan
 from guests.config.devices import DISK_KEY, Disk
 from guests.config.guest_file import format_keys, read_keys
@@ -44,7 +44,13 @@ async def back_up(host: Host, caller: Caller, vmid: int, storage: str, scheduled
 async def _back_up(host: Host, activity: Activity, storage_name: str, scheduled: bool) -> Answer:
     vmid, storages = activity.vmid, await host.read_storages()
     guest, instance, storage = await host.require_own(vmid), host.running(vmid), storages.find(storage_name)
-    text = format_keys(current_keys(guest, instance))
+
+    # A backup must be complete without the cluster. Only root can read its files.
+    keys = current_keys(await passwords.reveal(host.cluster, guest), instance)
+    if keys.pop(password.ID_KEY, None) is not None:
+        await activity.warn(f"the backup has no password, because {passwords.describe_loss(vmid)}")
+
+    text = format_keys(keys)
     machine, archive = parse_machine(vmid, text), Archive(host.volumes, storage)
     sources = storages.volumes(disk for disk in machine.disks if disk.backup and not disk.cdrom)
     if omitted := [disk.key for disk in machine.disks if not disk.backup and not disk.cdrom]:
@@ -140,7 +146,7 @@ async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, sto
             await activity.step(f"the VM gets new MAC addresses and a new UUID: VM {twin.vmid} uses the old ones")
 
         restored_keys = editing.derive_keys(keys, vmid, volumes, mac_prefix)
-        await transaction.commit(format_keys(restored_keys))
+        await transaction.commit(format_keys(restored_keys), hide_password=True)
         await host.announce(activity, f"was restored from {source}")
     return {"id": vmid}
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from clusterd.client import Conflict
-from guests.cluster import tree
+from guests.cluster import passwords, tree
 from guests.config import editing
 from guests.config.devices import DISK_KEY
 from guests.config.guest_file import format_keys, is_set
@@ -34,6 +34,7 @@ async def clone(
 
     async with host.occupy(vmid, "it is being cloned", caller) as activity:
         guest = await host.require_own(vmid)
+        guest = await passwords.require_revealed(host.cluster, guest)
         instance = host.running(vmid)
         keys = current_keys(guest, instance)
         may_link = is_set(keys, "template") and not (full or storage or instance)
@@ -61,7 +62,7 @@ async def clone(
             await copy_volumes(host, activity, to_copy, targets, instance)
 
             clone_keys = editing.derive_keys(keys, new, volumes, transaction.mac_prefix)
-            await transaction.commit(format_keys(clone_keys))
+            await transaction.commit(format_keys(clone_keys), hide_password=True)
             await host.announce(transaction.activity, f"was cloned from VM {vmid}")
         return {"id": new, "linked": linked}
 

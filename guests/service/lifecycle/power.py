@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed, Timeout
-from guests.cluster import tree
+from guests.cluster import passwords, tree
 from guests.cluster.failover_nodes import find_cached_disks
 from guests.cluster.tree import Change, Guest
 from guests.config.guest_file import is_set
@@ -56,7 +56,8 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
         raise Failed(f"{guest.vmid}.conf: template: a template cannot be started", hint)
 
     activity.state = "starting"
-    machine = parse_machine(guest.vmid, guest.text)
+    text = (await passwords.require_revealed(host.cluster, guest)).text
+    machine = parse_machine(guest.vmid, text)
     storages = await host.read_storages()
     volumes = storages.volumes(machine.disks)
     this_node = await tree.require_node(host.cluster)
@@ -70,7 +71,7 @@ async def start_guest(host: Host, activity: Activity, event: str) -> bool:
     await asyncio.to_thread(remove_record, host.paths.record(guest.vmid, "unchanged"))
 
     # QEMU starts paused. The VM runs only after this node has confirmed that it is still the owner.
-    instance = await host.launcher.launch_guest(machine, guest.text, volumes, incoming=False, grace_period=grace_period)
+    instance = await host.launcher.launch_guest(machine, text, volumes, incoming=False, grace_period=grace_period)
     host.instances[guest.vmid] = instance
     try:
         if grace_period:

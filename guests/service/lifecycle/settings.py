@@ -11,11 +11,11 @@ from functools import partial
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, UsageError
 from clusterd.text import format_size
-from guests.cluster import tree
+from guests.cluster import passwords, tree
 from guests.cluster.failover_nodes import find_cached_disks
 from guests.cluster.overview import read_reports
 from guests.cluster.reports import GuestState
-from guests.config import editing
+from guests.config import editing, password
 from guests.config.devices import EFI_DISK, NIC_KEY, TPM_DISK, VOLUME_KEY, Disk, parse_disk
 from guests.config.editing import UNUSED_KEY, volume_of
 from guests.config.guest_file import is_set, read_keys
@@ -54,14 +54,22 @@ async def change(host: Host, caller: Caller, vmid: int, settings: Settings, file
     """
     async with host.occupy(vmid, "it is being changed", caller) as activity:
         guest = await host.require_own(vmid, even_if_held=True)
-        await require_no_clones(host, guest, "changed")
+        if settings.keys() != {password.KEY}:  # a template's password must stay replaceable, and affects no disk
+            await require_no_clones(host, guest, "changed")
+        before = await passwords.reveal(host.cluster, guest)
         async with volume_transaction.changing(host, activity, guest) as transaction:
             text = await apply_settings(transaction, guest.text, settings, files, "change")
 
-        old_keys = guest.keys
-        new_keys = read_keys(text)
+        after = await passwords.reveal(host.cluster, guest._replace(text=text))
+        old_keys = before.keys
+        new_keys = after.keys
         all_keys = sorted({*old_keys, *new_keys})
         changed = {key: new_keys.get(key) for key in all_keys if old_keys.get(key) != new_keys.get(key)}
+        if password.ID_KEY in changed:  # a lost password was replaced or deleted
+            del changed[password.ID_KEY]
+            changed.setdefault(password.KEY, None)
+        if changed.get(password.KEY):
+            changed[password.KEY] = password.MASK
 
         instance = host.running(vmid)
         if instance is not None:
@@ -70,14 +78,33 @@ async def change(host: Host, caller: Caller, vmid: int, settings: Settings, file
         if changed:
             await host.announce(activity, f"was changed: {', '.join(changed)}")
 
-        pending = editing.find_pending(instance.text, text) if instance else []
+        pending = editing.find_pending(instance.text, after.text) if instance else []
         return {"keys": changed, "pending": pending}
+
+
+async def hide_password(host: Host, caller: Caller, vmid: int) -> Answer:
+    """Move the password in a VM's file to its private file.
+
+    The VM gets the same seed as before. So unlike `change`, this also accepts a template with linked clones, and a file
+    with unsupported keys.
+    """
+    async with host.occupy(vmid, "it is being changed", caller) as activity:
+        guest = await host.require_own(vmid, even_if_held=True)
+        async with volume_transaction.changing(host, activity, guest) as transaction:
+            await transaction.commit(guest.text, hide_password=True)
+
+        value = guest.keys.get(password.KEY)
+        if value and not password.is_hash(value):
+            command = f"clusterctl guest set {vmid} cipassword=-"
+            await activity.warn(f"the password of VM {vmid} was readable as plain text; to replace it, run: {command}")
+        await host.announce(activity, "was changed: its password is now in a private file")
+        return {}
 
 
 async def apply_settings(
     transaction: VolumeTransaction, text: str, settings: Settings, files: Mapping[str, int], doing: str
 ) -> str:
-    """Check settings, create their volumes, and commit the VM's configuration file. Return the file's new text.
+    """Check settings, create their volumes, and commit the VM's configuration file. Return the new configuration.
 
     text:  the configuration to which the settings apply.
     files: see `change`.
@@ -107,7 +134,7 @@ async def apply_settings(
     to_remove = _find_removed_volumes(transaction, old_keys, changes)
     normalized_old_text = editing.edit_text(transaction.guest.text, {})
     if new_text != normalized_old_text:
-        await transaction.commit(new_text)
+        await transaction.commit(new_text, hide_password=password.KEY in changes)
 
     for volume in to_remove:
         if str(volume) in new_text:  # a snapshot may still need it
@@ -140,6 +167,11 @@ def _complete_settings(
         except ValueError as error:
             raise UsageError(f"{key[:40]}: {error}", "see `clusterctl guest set --help`") from None
         changes[_resolve_key(key, old_keys)] = completed
+
+    # A new password replaces the ID when it is hidden.
+    if password.KEY in changes and not changes[password.KEY]:
+        changes[password.KEY] = None
+        changes[password.ID_KEY] = None
     return changes
 
 
@@ -147,6 +179,8 @@ def _complete_value(transaction: VolumeTransaction, key: str, value: str, old_ke
     """Add what a user may omit from a value. Raises ValueError."""
     if key == "lock":
         raise ValueError("a lock can only be set by the program that works on the VM")
+    if key == password.ID_KEY:
+        raise ValueError(f"this key is set automatically; set {password.KEY} instead")
     if key in ("onboot", "protection", "template"):
         parse_flag(value)  # in a file, an invalid value would silently count as off
 

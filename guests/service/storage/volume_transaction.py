@@ -14,9 +14,10 @@ from itertools import count
 
 from clusterd.client import ClientError, ConfigRefused, Conflict
 from clusterd.config.storage_file import list_volumes
-from clusterd.paths import DATACENTER, closing_paths
+from clusterd.paths import DATACENTER, closing_paths, guest_password_path
 from guests.cluster import tree, vmids
 from guests.cluster.tree import Change, File, Guest
+from guests.config import password
 from guests.config.guest_file import format_keys, guest_path
 from guests.config.options import read_mac_prefix
 from guests.config.storage import Storages, Volume
@@ -84,9 +85,19 @@ class VolumeTransaction:
                 raise Conflict(f"the volume {volume} is left over from an earlier VM {vmid}", hint)
         return volume
 
-    async def commit(self, text: str) -> None:
-        """Replace the guest's file with `text`. Raises Conflict if the file has been changed in the meantime."""
+    async def commit(self, text: str, *, hide_password: bool = False) -> None:
+        """Replace the guest's file with `text`. Raises Conflict if the file has been changed in the meantime.
+
+        hide_password: True to move the password in `text` to the guest's private file, in the same transaction.
+        """
         change = Change()
+        if hide_password:
+            private_path = guest_password_path(self.guest.vmid)
+            private_file = await tree.read_file(self.host.cluster, private_path)
+            hidden = password.hide(text, private_file.text)
+            change.write(private_path, private_file, hidden.private)
+            text = hidden.public
+
         change.write(self.guest.path, File(self.guest.text, self.guest.revision), text)
         try:
             await change.commit(self.host.cluster)

@@ -88,3 +88,14 @@ def test_only_placeholders_are_replaced_and_holds_come_first(node: ServedNode) -
 def test_a_lost_reservation_fails_the_join(node: ServedNode) -> None:
     with Client(node.path) as client, pytest.raises(Failed, match=r"reserves .* 100"):
         write_guests(client, "hp4", Belongings({100: ("qemu-server", b"")}))
+
+
+def test_a_guest_brings_its_private_password(node: ServedNode, tmp_path: Path) -> None:
+    files = {f"{FOLDER}/100.conf": b"cipassword-id: 1", "priv/cipassword/100": b"1 own", "priv/cipassword/102": b"2 x"}
+    own = read(node, tmp_path, files)
+    assert own.passwords == {100: b"1 own"}
+
+    put(node, {f"{FOLDER}/100.conf": PLACEHOLDER, "priv/cipassword/100": b"3 left over"})
+    with Client(node.path) as client:
+        write_guests(client, "hp4", own)
+        assert client.cat("priv/cipassword/100")["data"] == b"1 own"
