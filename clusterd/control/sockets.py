@@ -74,12 +74,13 @@ def _is_connected(sock: socket.socket) -> bool:
     return True
 
 
-def listen(path: str, mode: int = 0o666) -> socket.socket:
+def listen(path: str, mode: int = 0o666, group: int | None = None) -> socket.socket:
     """Return a listening, non-blocking socket at `path`.
 
     An old socket file is replaced atomically, so the path is never missing and never has the wrong mode.
 
-    mode: the socket file's mode. By default, every local user may connect, and credentials.py identifies the client.
+    mode:  the socket file's mode. By default, every local user may connect, and credentials.py identifies the client.
+    group: the ID of the socket file's group, if it is not this process's.
 
     Raises Refused if another process is listening at the path or the existing file is not a socket.
     Raises OSError if a system call fails.
@@ -92,6 +93,8 @@ def listen(path: str, mode: int = 0o666) -> socket.socket:
             os.unlink(fresh)
         with short_path(fresh) as name:
             sock.bind(name)
+        if group is not None:
+            os.chown(fresh, -1, group, follow_symlinks=False)
         os.chmod(fresh, mode)
         sock.listen(BACKLOG)
         sock.setblocking(False)

@@ -171,6 +171,12 @@ def test_other_local_users_get_no_answer(service: Service, monkeypatch: pytest.M
     assert service.ask() == {}
 
 
+def test_other_local_users_cannot_even_connect(service: Service) -> None:
+    """Otherwise, they could fill the socket's queue, and the web service could open no console."""
+    mode = Path(socket_path(service.node.path)).stat().st_mode
+    assert mode & 0o007 == 0
+
+
 def test_an_endless_request_is_refused(service: Service) -> None:
     assert "run" not in service.ask(credential="admin:0:" + "x" * 40_000)
 

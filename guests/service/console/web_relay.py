@@ -37,7 +37,7 @@ async def serve(host: Host, daemon_socket: str) -> None:
     """Answer the web service until this task is cancelled. Raises OSError if the socket cannot be used."""
     loop = asyncio.get_running_loop()
     answering: set[asyncio.Task[None]] = set()
-    with sockets.listen(socket_path(daemon_socket)) as listener:
+    with _listen(socket_path(daemon_socket)) as listener:
         while True:
             connection, _ = await loop.sock_accept(listener)
             if len(answering) < MAX_CONNECTIONS and _is_web_service(connection):
@@ -46,7 +46,19 @@ async def serve(host: Host, daemon_socket: str) -> None:
                 task.add_done_callback(answering.discard)
             else:
                 connection.close()
-            await asyncio.sleep(_ACCEPT_PAUSE)  # any local user can connect, and must not keep this service busy
+            await asyncio.sleep(_ACCEPT_PAUSE)  # not even the web service may keep this service busy
+
+
+def _listen(path: str) -> socket.socket:
+    """Return a socket to which only this service's user and the web service can connect.
+
+    Rejecting other users after `accept` is not enough: their connections would fill the queue, and leave no room.
+    """
+    if os.geteuid() == 0:
+        with suppress(KeyError):  # clusterd is not installed
+            web_group = pwd.getpwnam(WEB_USER).pw_gid
+            return sockets.listen(path, 0o660, web_group)
+    return sockets.listen(path, 0o600)
 
 
 def _is_web_service(connection: socket.socket) -> bool:
