@@ -39,6 +39,7 @@ def texts(source: str) -> Iterator[str]:
 
 def problem_with(command: str) -> str | None:
     """Return why the command line refuses a command, or None. Words in capitals stand for values."""
+    command = command.replace(f"maintenance {VALUE} on", f"maintenance {VALUE} off")  # END takes `on` for prose
     words = [VALUE if word.isupper() and word[0] != "-" else word for word in shlex.split(END.split(command)[0])]
     if not words or words[0] in (*VERBS, VALUE) or words[0].startswith("["):
         return None  # prose, a computed command, or a synopsis

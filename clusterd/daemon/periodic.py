@@ -21,7 +21,8 @@ from clusterd.daemon.config_file import ConfigFile
 from clusterd.daemon.job_runner import run_job
 from clusterd.daemon.mount_check import MountCheck, is_mount_used
 from clusterd.health.problems import backup_problem, certificate_problem, disk_problem, host_name_problem, mount_problem
-from clusterd.host import daily_backup
+from clusterd.health.reboot import reboot_problem
+from clusterd.host import daily_backup, pending_reboot
 from clusterd.paths import AUTHORITY
 from clusterd.server.admission.admission import CHECK_INTERVAL, Admission
 from clusterd.server.admission.device_votes import DeviceVotes
@@ -143,6 +144,7 @@ class PeriodicTasks:
             await self._check_backup()
             await self._check_mount()
             self._check_host_name()
+            await self._check_reboot()
         if self._loop.time() >= self._publish_at:
             await self._publish_values()
         await self._check_disk()
@@ -186,6 +188,13 @@ class PeriodicTasks:
         config = self._config()
         names = {node: config.name_of(node) for node in (config.me, *config.transport.nodes)}
         self._report("host name", host_name_problem(config.me, names, os.uname().nodename))
+
+    async def _check_reboot(self) -> None:
+        """Report a problem if an update needs a reboot of this host."""
+        with contextlib.suppress(OSError):
+            reason = await self._loop.run_in_executor(None, pending_reboot.find_reason)
+            me = self._config().me
+            self._report("reboot", reboot_problem(me, self._config().name_of(me), reason) if reason else None)
 
     async def _check_backup(self) -> None:
         """Report a problem if the daily backup has failed or is overdue."""

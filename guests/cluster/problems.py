@@ -25,6 +25,7 @@ _FIXED_BY_CHANGES = (
     "guest_disk_error",
     "guest_down_with_copy",
     "guest_moved_by_hand",
+    "guest_qemu_outdated",
     "guest_stray_copy",
     "guest_backup_failed",
 )

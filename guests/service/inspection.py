@@ -13,6 +13,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from clusterd.client import ClientError, ConfigRefused
@@ -31,7 +32,7 @@ from guests.config.guest_file import is_set, read_keys
 from guests.config.machine import Machine, parse_machine
 from guests.config.storage import Storages
 from guests.core.duties import find_crowded_out
-from guests.qemu import agent, quiescing
+from guests.qemu import agent, quiescing, replaced_files
 from guests.qemu.instance import Instance
 from guests.qemu.tap import Port, attach_tap, read_ports
 from guests.service.ha.fencer_control import check_fencing
@@ -177,6 +178,10 @@ class Inspector:
 
         instances = {guest.vmid: instance for guest, instance in running.items()}
         troubles += [trouble async for trouble in self._check_running(instances)]
+
+        if instances and not host.paths.in_lab:  # a lab does not report on the software of its host
+            replaced = await asyncio.to_thread(_find_replaced_files, instances)
+            troubles += _check_updates(facts, replaced)
 
         resources_file = await tree.read_file(host.cluster, _PROXMOX_RESOURCES)
         troubles += _check_proxmox_resources(facts, own, resources_file.text)
@@ -422,6 +427,38 @@ def _check_lost_passwords(revealed: dict[int, str]) -> Iterator[Trouble]:
         text = f"{label_list('VM', lost)} cannot be started or cloned: the cloud-init password is missing"
         fix = f"clusterctl guest set {lost[0]} cipassword=-"
         yield Trouble("error", text, fix, code="guest_password_lost")
+
+
+def _find_replaced_files(instances: dict[int, Instance]) -> dict[int, Path]:
+    """Return VMID -> one of the replaced files, for the VMs that have started before an update. This call blocks."""
+    replaced = {}
+    for vmid, instance in sorted(instances.items()):
+        with suppress(ClientError, OSError):  # a program has been removed
+            machine = parse_machine(vmid, instance.text)
+            if path := replaced_files.find_replaced(machine, instance.process):
+                replaced[vmid] = path
+    return replaced
+
+
+def _check_updates(facts: _Facts, replaced: dict[int, Path]) -> Iterator[Trouble]:
+    """Yield one problem for all VMs in `replaced`, which is the result of `_find_replaced_files`."""
+    if not replaced:
+        return
+
+    node_name = facts.this_node["name"]
+    vmids = list(replaced)
+    example = vmids[0]
+    text = f"an outdated QEMU still runs {label_list('VM', vmids)} on {node_name}"
+    text += f": {replaced[example].name} has been updated"
+
+    restart = f"`qm reboot {example}`; a reboot from inside the VM is not enough"
+    other_nodes = facts.candidates.reports.keys() - facts.candidates.unavailable.keys() - {node_name}
+    if other_nodes:
+        fix = f"Run `clusterctl node maintenance {node_name} on`, then `clusterctl node maintenance {node_name} off`"
+        fix += f". Restart any VM that cannot migrate, as in {restart}"
+    else:
+        fix = f"Restart each VM, as in {restart}"
+    yield Trouble("warning", text, fix, code="guest_qemu_outdated")
 
 
 def _check_proxmox_resources(facts: _Facts, own: list[Guest], resources: str) -> Iterator[Trouble]:

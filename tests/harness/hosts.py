@@ -81,6 +81,7 @@ class NamespaceHost:
         script += [
             "mount -t tmpfs tmpfs /run",
             "mount -t tmpfs tmpfs /dev/shm",
+            "[ ! -d /boot ] || mount -t tmpfs -o mode=755 tmpfs /boot",  # a new kernel there would be a problem
             f"hostname {self.name}",
             f"printf '{hosts}' > /etc/hosts",
             "ip link set lo up",

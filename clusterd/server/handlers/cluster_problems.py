@@ -12,6 +12,7 @@ from clusterd.control.responses.status import Problem, Status
 from clusterd.health import clock_report, device_summary, problems, sleep
 from clusterd.health.may_fail import site_problem, tolerance_problem
 from clusterd.health.problems import FailedLink, NodeReport
+from clusterd.health.reboot import adapt_reboot_fix
 from clusterd.health.report_rate import ReportRate
 from clusterd.health.stalls import StallHistory
 from clusterd.node.node import Node
@@ -182,6 +183,7 @@ class ClusterProblems:
         if any(one["code"] == "node_offline" for one in found):
             found += filter(None, [problems.unreadable_problem(status, self._node.replica.read_refusal())])
         found = problems.postpone_fixes([*found, *shared], status)
+        found = [adapt_reboot_fix(one, status) for one in found]
         return self._onsets.date(problems.sort_problems(found), status["time"])
 
     def update(self) -> NodeReport:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -255,3 +257,16 @@ def test_a_broken_rule_is_reported_unless_the_other_guest_does_not_confirm_it(ra
     assert code == "guest_rule_broken" and all(fact in text for fact in ("100", "not share", "101", "n1"))
     del rack.cluster.tree[rule_path(101)]
     assert problems(rack) == {}
+
+
+@pytest.mark.parametrize(("unavailable", "can_migrate"), [({}, True), ({"n2": "it is in maintenance"}, False)])
+def test_an_outdated_qemu_is_fixed_by_maintenance_only_if_another_node_can_receive_guests(
+    unavailable: dict[str, str], can_migrate: bool
+) -> None:
+    candidates = SimpleNamespace(reports={"n1": None, "n2": None}, unavailable=unavailable)
+    facts = SimpleNamespace(this_node={"name": "n1"}, candidates=candidates)
+    replaced = dict.fromkeys(range(100, 400), Path("/usr/lib/libz.so.1"))
+
+    (trouble,) = inspection._check_updates(facts, replaced)
+    assert "VMs 100, 101" in trouble.text and "`qm reboot 100`" in trouble.fix
+    assert ("node maintenance n1 on" in trouble.fix) == can_migrate
