@@ -15,6 +15,9 @@ from guests.cluster.passwords import find_outdated_nodes
 from guests.config.password import is_exposed, is_hash
 from guests.qemu.programs import find_program
 
+_KNOWN_TO_CLOUD_INIT = ("$1$", "$2a$", "$2y$", "$5$", "$6$")
+"""The beginnings of the hashes that cloud-init recognizes in its setting `password`."""
+
 
 class HiddenPasswords(TypedDict):
     """guests: the IDs of the VMs whose files no longer have a password."""
@@ -24,8 +27,11 @@ class HiddenPasswords(TypedDict):
 
 
 def hash_password(password: str) -> str:
-    """Return a hash for /etc/shadow. A hash is returned as it is. Raises UsageError."""
+    """Return a hash for /etc/shadow. A hash that cloud-init knows is returned as it is. Raises UsageError."""
     if is_hash(password):
+        if not password.startswith(_KNOWN_TO_CLOUD_INIT):
+            text = "cipassword: cloud-init would take this kind of hash for the password itself"
+            raise UsageError(text, "give the password, or the output of `openssl passwd -6`")
         return password
 
     command = [find_program("openssl"), "passwd", "-6", "-stdin"]

@@ -11,6 +11,7 @@ import pytest
 
 from clusterd.client import ConfigRefused, Conflict, UsageError
 from clusterd.paths import guest_password_path
+from guests.admin.passwords import hash_password
 from guests.admin.settings import send_settings
 from guests.config import password
 from guests.config.guest_file import guest_path, read_keys
@@ -201,3 +202,9 @@ def test_no_password_is_set_or_reported_while_a_node_is_outdated(rack: Rack, mon
     guest = rack.n1.run(rack.n1.host.require_own(100))
     with pytest.raises(Conflict):
         rack.n1.run(send_settings(session, guest, "set", {"cipassword": HASH}, reads_files=False))
+
+
+def test_a_hash_that_cloud_init_would_take_for_the_password_is_refused() -> None:
+    assert hash_password(HASH) == HASH
+    with pytest.raises(UsageError):
+        hash_password("$y$j9T$salt$" + "a" * 43)
