@@ -29,6 +29,10 @@ PROXMOX_CPU_LEVEL = 3
 """The first level at which a VM gets the same CPU and timers as in Proxmox VE."""
 DEFAULT_DOWN = 180
 """Seconds that a guest gets to shut down."""
+MAX_UP = 600
+"""The most seconds by which a guest delays the start of the next one."""
+MAX_DOWN = 3600
+"""The most seconds that a guest gets to shut down. This is also the limit of its systemd unit."""
 NAME = r"[A-Za-z0-9][A-Za-z0-9.-]{0,127}"
 CONTROLLERS = {
     "virtio-scsi-pci": "virtio-scsi-pci",
@@ -208,6 +212,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
     audio = read("audio0", _parse_audio, "")
     read("arch", lambda text: require_match("x86_64", text), "x86_64")
     boot_disk = read("bootdisk", str, "")
+    shortened = _list_shortened(reader.left.get("startup", ""))
 
     machine = Machine(
         vmid=vmid,
@@ -246,6 +251,7 @@ def parse_machine(vmid: int, text: str, *, doing: str = "") -> Machine:
             *([EFI_DISK] if variables and not firmware else []),
             *([f"pre-enrolled-keys of {EFI_DISK}"] if firmware and firmware.has_keys and not has_smm else []),
             *(["driver of audio0"] if audio else []),
+            *shortened,
             *(f"{name} of {disk.key}" for disk in disks for name in disk.ignored),
             *(f"{name} of {nic.key}" for nic in nics for name in nic.ignored),
         ),
@@ -279,9 +285,25 @@ def _find_shared_volumes(disks: tuple[Disk, ...]) -> list[str]:
 
 
 def parse_startup(text: str) -> Startup:
-    """Parse the value of the key `startup`. Raises ValueError."""
-    given = {name: parse_number(value, 0, 1 << 31) for name, value in split_properties(text, "order").items()}
-    return Startup(given.get("order"), given.get("up", 0), given.get("down", DEFAULT_DOWN))
+    """Parse the value of the key `startup`. Longer times count as MAX_UP and MAX_DOWN. Raises ValueError."""
+    given = _split_startup(text)
+    up = min(given.get("up", 0), MAX_UP)
+    down = min(given.get("down", DEFAULT_DOWN), MAX_DOWN)
+    return Startup(given.get("order"), up, down)
+
+
+def _split_startup(text: str) -> dict[str, int]:
+    return {name: parse_number(value, 0, 1 << 31) for name, value in split_properties(text, "order").items()}
+
+
+def _list_shortened(text: str) -> list[str]:
+    """Describe the times in the value of `startup` that `parse_startup` shortens."""
+    try:
+        given = _split_startup(text)
+    except ValueError:
+        return []
+    limits = {"up": MAX_UP, "down": MAX_DOWN}
+    return [f"{name} of startup beyond {limit} s" for name, limit in limits.items() if given.get(name, 0) > limit]
 
 
 def _count(text: str) -> int:

@@ -55,6 +55,14 @@ def test_guests_start_in_their_order_and_with_their_delays(rack: Rack) -> None:
     assert rack.launches == [102, 101, 100]
 
 
+def test_a_huge_delay_does_not_keep_other_guests_from_starting(rack: Rack) -> None:
+    rack.add_guest("onboot: 1", "startup: order=1,up=2000000000,down=2000000000")
+    rack.add_guest("onboot: 1", vmid=101)
+    boot(rack, 601)
+    assert rack.launches == [100, 101]
+    assert read_record(rack.n1.paths.run / "100/launch")["down"] == 3600
+
+
 def test_invalid_delays_do_not_keep_other_guests_from_starting(rack: Rack) -> None:
     rack.put("nodes/n1/config", "startall-onboot-delay: soon")
     rack.add_guest("onboot: 1", "startup: first")
