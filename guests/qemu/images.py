@@ -3,8 +3,8 @@
 The work is done by a QEMU process without a VM, in the usual sandbox (launcher.py). qemu-img is not used, because it
 can only open images by name and would therefore need their owner's permissions.
 
-If a qcow2 header names an external data file, QEMU always opens that file. Callers must therefore pass only images that
-they have checked and that nobody else can modify.
+If a qcow2 header names an external data file, QEMU always opens that file. That is detected for a source
+(other_files.py), but only afterwards. Callers should pass images that they have checked and nobody else can modify.
 """
 
 from __future__ import annotations
@@ -12,9 +12,10 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import signal
 import stat
 import struct
-from collections.abc import AsyncIterator, Coroutine, Mapping
+from collections.abc import AsyncIterator, Collection, Coroutine, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, closing
 from functools import partial
@@ -22,8 +23,13 @@ from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple, TypeVar
 
 from clusterd.client import Failed
+from clusterd.text import format_size
+from guests.qemu.allocation import count_data, count_vhdx_data
+from guests.qemu.free_space import AlmostFull, Space, wait_until_full
 from guests.qemu.instance import Instance
 from guests.qemu.launcher import Launcher
+from guests.qemu.monitor import QemuGone
+from guests.qemu.other_files import NeedsOtherFile, require_no_other_file
 from guests.qemu.paths import sync_path
 from guests.qemu.volumes import Image, read_header
 
@@ -47,15 +53,30 @@ _QCOW2_TABLES = struct.Struct("!4xI12xI12xIQ24xQ")  # version, cluster bits, siz
 _EXTENDED_ENTRIES = 1 << 4
 _OFFSET = (1 << 56) - 512  # the bits of a table's entry that hold an offset
 _NOT_PLAIN = 1 << 62 | 1  # a cluster is compressed, which fails by itself if it is missing, or all zeros
+_MAY_EXPAND = ("qcow", "qcow2", "vmdk", "cloop", "bochs")  # with compression; QEMU reports all of bochs as data
+_MAX_COMPRESSION = 4096  # zstd packs a disk that repeats one byte into about a 2,500th
+_MAX_ROUNDING = 2  # the last block may be only partly in the file
+_MAX_EMPTY_SIZE = 64 << 40  # bytes; the limit of VHDX. The copy of an empty disk needs time and tables too
+_MAX_SIZE_RATIO = 16384  # for larger disks; the tables of a backup alone take an 8,192nd of its disk
+_COUNT_TIMEOUT = 120.0  # seconds to read the tables of a small file
+_MIN_COUNT_RATE = 1 << 20  # bytes of the file for each further second
 _BUSY_TIMEOUT = 3600.0  # seconds; QEMU may not answer while it flushes a slow disk
 _T = TypeVar("_T")
 
 
-class NeedsOtherFile(Failed):
-    """An image has a backing file, or keeps its data in other files."""
+class Implausible(Failed):
+    """An image claims far more than its file can hold. The message continues a sentence about the image."""
 
-    def __init__(self) -> None:
-        super().__init__("the image refers to other files")
+
+class Measured(NamedTuple):
+    """The sizes of an image, in bytes.
+
+    size:   its virtual size.
+    growth: how much more data it has than its file has bytes, because it is compressed. A copy needs at least this.
+    """
+
+    size: int
+    growth: int
 
 
 class ImageFile(NamedTuple):
@@ -125,24 +146,63 @@ def _read_table(file: BinaryIO, offset: int, size: int) -> list[int]:
     return [word for (word,) in struct.iter_unpack("!Q", table)]
 
 
-def measure_image(launcher: Launcher, name: str, source: ImageFile) -> int:
-    """Return an image's virtual size in bytes. Raises NeedsOtherFile if the image refers to other files.
+def measure_image(launcher: Launcher, name: str, source: ImageFile) -> Measured:
+    """Measure an image, and check that copying it takes an effort in proportion to its file.
+
+    Raises NeedsOtherFile if the image refers to other files, and Implausible if it claims too much.
 
     name: a name for the helper QEMU process.
     """
+    with source.path.open("rb") as file:
+        file_size = file.seek(0, os.SEEK_END)
 
-    async def measure() -> int:
+    async def measure() -> Measured:
         async with _launch(launcher, name, source.path, None) as qemu:
-            return await _add_source(qemu, source.format)
+            size = await _add_source(qemu, source.format)
+            if source.format == "raw":
+                return Measured(size, growth=0)
+            data = await _check_plausible(qemu, source, size, file_size)
+            return Measured(size, growth=max(0, data - file_size))
 
     return _run(measure())
 
 
-def convert_image(launcher: Launcher, name: str, source: ImageFile, target: ImageFile) -> None:
+async def _check_plausible(qemu: Instance, source: ImageFile, size: int, file_size: int) -> int:
+    """Return the bytes of data on the node `source`, a disk of `size` bytes. Raises Implausible."""
+    actual = f"its file has only {format_size(file_size)}"
+    if size > max(_MAX_EMPTY_SIZE, file_size * _MAX_SIZE_RATIO):
+        raise Implausible(f"claims a disk of {format_size(size)}, but {actual}")
+
+    limit = file_size * (_MAX_COMPRESSION if source.format in _MAY_EXPAND else _MAX_ROUNDING)
+    seconds = _COUNT_TIMEOUT + file_size / _MIN_COUNT_RATE
+    try:
+        async with asyncio.timeout(seconds):
+            if source.format == "vhdx":
+                data = await asyncio.to_thread(count_vhdx_data, source.path)
+            else:
+                data = await count_data(qemu, "source", size, limit)
+    except TimeoutError:
+        await qemu.kill()
+        raise Implausible(f"has tables that QEMU could not read within {seconds:.0f} s, although {actual}") from None
+
+    if data > limit:
+        raise Implausible(f"claims at least {format_size(data)} of data, but {actual}")
+    return data
+
+
+def convert_image(
+    launcher: Launcher, name: str, source: ImageFile, target: ImageFile, spaces: Collection[Space] = ()
+) -> None:
     """Copy the disk content of `source` to the beginning of `target`, and flush `target`.
 
-    name: a name for the helper QEMU process.
+    name:   a name for the helper QEMU process.
+    spaces: raise AlmostFull as soon as one of these is almost full.
     """
+
+    async def kill_when_full(qemu: Instance) -> AlmostFull:
+        error = await wait_until_full(spaces)
+        qemu.process.send(signal.SIGKILL)
+        return error
 
     async def convert() -> None:
         async with _launch(launcher, name, source.path, target) as qemu:
@@ -152,7 +212,17 @@ def convert_image(launcher: Launcher, name: str, source: ImageFile, target: Imag
             start_of_target = {"driver": "raw", "node-name": "start", "file": "target", "size": size}
             sparse = {"discard": "unmap", "detect-zeroes": "unmap"}
             await qemu.execute("blockdev-add", start_of_target | sparse)
-            await _run_job(qemu, "blockdev-mirror", {"target": "start", "sync": "full"})
+
+            watcher = asyncio.create_task(kill_when_full(qemu))
+            try:
+                await _run_job(qemu, "blockdev-mirror", {"target": "start", "sync": "full"})
+            except QemuGone:
+                if watcher.done():
+                    raise watcher.result() from None
+                raise
+            finally:
+                watcher.cancel()
+                await asyncio.wait([watcher])
 
     _run(convert())
     sync_path(target.path)
@@ -195,20 +265,18 @@ async def _add_source(qemu: Instance, image_format: str, backing: str | None = N
     Return the image's virtual size. Raises NeedsOtherFile.
     """
     nodes_before = await qemu.execute("query-named-block-nodes", {"flat": True})
-    known_names = {node["node-name"] for node in nodes_before}
 
     options: dict[str, object] = {"driver": image_format, "node-name": "source", "file": "bytes", "read-only": True}
     if image_format in _WITH_BACKING:
         options["backing"] = backing  # None keeps QEMU from opening the backing file that the header names
     await qemu.execute("blockdev-add", options)
 
-    # Any further new node is another file that QEMU has opened.
-    nodes_after = await qemu.execute("query-named-block-nodes", {"flat": True})
-    added = [node["image"] for node in nodes_after if node["node-name"] not in known_names]
-    if len(added) != 1:
-        raise NeedsOtherFile
+    await require_no_other_file(qemu, len(nodes_before) + 1)
 
-    image = added[0]
+    nodes = await qemu.execute("query-named-block-nodes", {"flat": True})
+    image = next((node["image"] for node in nodes if node["node-name"] == "source"), None)
+    if image is None:
+        raise QemuGone("QEMU does not report the image")
     if backing is None and "backing-filename" in image:
         raise NeedsOtherFile
     return int(image["virtual-size"])

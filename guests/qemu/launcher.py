@@ -37,8 +37,9 @@ from guests.qemu.answers import clean_text
 from guests.qemu.command_line import FIRMWARE, Descriptors
 from guests.qemu.instance import Instance
 from guests.qemu.limits import Limits, compute_limits, read_size
-from guests.qemu.monitor import QemuGone
-from guests.qemu.paths import HostPaths, Process, write_record
+from guests.qemu.monitor import QemuGone, QemuRefused
+from guests.qemu.other_files import NeedsOtherFile, count_nodes, require_no_other_file
+from guests.qemu.paths import HostPaths, Process, read_record, write_record
 from guests.qemu.programs import QEMU, find_program, run_program
 from guests.qemu.starter import Launch, send_launch
 from guests.qemu.tap import Tap, open_tap
@@ -242,6 +243,10 @@ class Launcher:
         try:
             answer = await instance.execute("query-status", timeout=_START_TIMEOUT)
             instance.status = answer["status"]
+            await require_no_other_file(instance, read_record(folder / "launch")["nodes"])
+        except (NeedsOtherFile, QemuRefused):
+            await instance.kill()
+            raise
         except QemuGone as error:
             await instance.kill()
             await instance.wait_for_output()
@@ -311,6 +316,7 @@ def _record_launch(folder: Path, record: Mapping[str, object], given: Descriptor
     """Write the file `launch`, which Instance reads. keys: the descriptor of the directory for TLS keys."""
     sizes = {key: read_size(image) for key, image in given.images.items()}
     taps = {key: tap.name for key, tap in given.taps.items()}
+    record = {**record, "nodes": count_nodes(given.images.values())}
     write_record(folder / "launch", {**record, "since": int(time.time()), "keys": keys, "sizes": sizes, "taps": taps})
 
 

@@ -26,6 +26,8 @@ from guests.qemu.programs import run_program
 
 _QCOW2 = struct.Struct("!4sIQ44xI8xQ")  # magic, version, backing file, snapshots, incompatible features
 _EXTERNAL_DATA = 1 << 2
+_MAX_METADATA_PERCENT = 95.0  # of a thin pool
+_PERCENT_STEP = 0.01  # LVM rounds to this, which is a GiB in a pool of 10 TiB
 _STATE = Storage("state", "dir", "")  # the service's own directory, which no storage.cfg can name
 
 
@@ -136,6 +138,18 @@ class Volumes:
         """Return the free bytes of a volume's file system. The volume's directory must exist."""
         with self._pin_directory(volume) as path:
             return shutil.disk_usage(path.parent).free
+
+    def free_pool_space(self, storage: Storage) -> int | None:
+        """Return the free bytes of a ZFS dataset or a thin pool. Return None for `lvm`, which allocates in advance."""
+        self.check_allowed(storage)
+        try:
+            if storage.kind == "zfspool":
+                return int(run_program("zfs", "get", "-Hp", "-o", "value", "available", storage.location))
+            if storage.kind == "lvmthin":
+                return _read_free_thin_space(storage)
+        except ValueError:
+            raise Failed(f"storage {storage.name} does not report its free space") from None
+        return None
 
     def create(self, volume: Volume, size: int, base: Volume | None = None) -> None:
         """Create a volume of `size` bytes. Raises Conflict if it exists.
@@ -371,6 +385,17 @@ def _inner_path(volume: Volume) -> Path:
 def _device_path(volume: Volume) -> Path:
     devices = "/dev/zvol" if volume.storage.kind == "zfspool" else "/dev"
     return Path(devices, volume.storage.location, volume.name)
+
+
+def _read_free_thin_space(storage: Storage) -> int:
+    """Return the free bytes of a thin pool; 0 if it is running out of space for metadata. Raises ValueError."""
+    columns = ("--noheadings", "--nosuffix", "--units", "b", "-o", "lv_size,data_percent,metadata_percent")
+    listed = run_program("lvm", "lvs", *columns, f"{storage.location}/{storage.pool}")
+    size, data_percent, metadata_percent = map(float, listed.replace(",", ".").split())  # in any locale
+    if metadata_percent >= _MAX_METADATA_PERCENT:
+        return 0
+    free_percent = max(0.0, 100 - data_percent - _PERCENT_STEP)
+    return int(size * free_percent / 100)
 
 
 def _create_image(path: Path, image_format: str, size: int, options: list[str]) -> None:

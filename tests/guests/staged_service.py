@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import time
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -71,6 +71,21 @@ def hold_finish() -> None:
     ReplicaStore.finish = held
 
 
+def hold_opened() -> None:
+    """Wait after a source of a copy has been checked and opened, and before QEMU reads its header."""
+    launch = Launcher.launch_disks
+
+    def open_and_wait(open_image: Any) -> Any:
+        image = open_image()
+        asyncio.run(wait_at("opened"))
+        return image
+
+    async def held(self: Launcher, vmid: int, images: Any) -> Any:
+        return await launch(self, vmid, {key: partial(open_and_wait, opener) for key, opener in images.items()})
+
+    Launcher.launch_disks = held
+
+
 def limit_speed() -> None:
     """Copy only 4 MiB per second while the file `hold-speed` exists."""
     create = Sender.__init__
@@ -95,6 +110,7 @@ if __name__ == "__main__":
     hold(outgoing._OutgoingMigration, "_release_memory", before="switch")
     hold(incoming, "commit", before="commit", after="committed")
     hold_finish()
+    hold_opened()
     hold_back_filter()
     keep_consoles()
     limit_speed()

@@ -19,8 +19,9 @@ import pytest
 from clusterd.client import Failed, UsageError
 from clusterd.host.children import NOBODY
 from guests.qemu import image_import, images
-from guests.qemu.images import ImageFile, NeedsOtherFile
+from guests.qemu.images import ImageFile
 from guests.qemu.launcher import Launcher
+from guests.qemu.other_files import NeedsOtherFile
 from guests.qemu.paths import HostPaths
 from guests.qemu.volumes import Volumes
 from tests.guests.site import needs_qemu

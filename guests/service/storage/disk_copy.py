@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncIterator, Iterator, Mapping
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping
+from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import replace
 from functools import partial
 
 from clusterd.client import ClientError, Failed
 from clusterd.control import sockets
-from clusterd.text import format_size
 from guests.cluster.tree import Guest
 from guests.config.devices import VOLUME_KEY
 from guests.config.editing import volume_of
@@ -25,6 +24,7 @@ from guests.config.guest_file import read_keys
 from guests.config.machine import parse_machine
 from guests.config.storage import Volume
 from guests.qemu import quiescing
+from guests.qemu.free_space import Space, space_of, wait_until_full
 from guests.qemu.instance import Instance
 from guests.qemu.limits import read_size
 from guests.service.activity import Activity
@@ -35,8 +35,6 @@ from guests.service.transfer.throttling import Pacer, restore_speed
 
 _MAX_FREEZE = 60.0  # seconds to copy what a freeze has flushed
 _MAX_PAUSE = 10.0  # seconds to copy the last blocks
-_MIN_FREE_SPACE = 256 << 20  # bytes that a copy leaves free on its storage
-_FREE_SPACE_INTERVAL = 0.05  # seconds between two checks of the free space
 
 
 def current_keys(guest: Guest, instance: Instance | None) -> dict[str, str]:
@@ -110,7 +108,7 @@ async def copy_volumes(
     source_openers = {
         key: partial(host.volumes.open, source, direct=False, read_only=True) for key, source in sources.items()
     }
-    target_files = [target for target in targets.values() if target.storage.kind == "dir"]
+    spaces = {target.storage.name: space_of(host.volumes, target) for target in targets.values()}
 
     async with host.launcher.launch_helper(f"{activity.vmid}-to", target_openers) as receiver:
         nbd_socket = str(receiver.folder / "nbd")
@@ -120,7 +118,7 @@ async def copy_volumes(
         # If the VM is off, a temporary QEMU reads the sources.
         reader = guest or await host.launcher.launch_disks(activity.vmid, source_openers)
         sender = Sender(reader, activity)
-        space_watcher = host.spawn(_watch_free_space(host, sender, target_files))
+        space_watcher = host.spawn(_watch_free_space(sender, spaces.values()))
         try:
             await sender.attach_local(targets, nbd_socket)
             was_frozen = await _mirror(sender, targets)
@@ -141,18 +139,9 @@ async def copy_volumes(
     return was_frozen or guest is None
 
 
-async def _watch_free_space(host: Host, sender: Sender, files: list[Volume]) -> None:
-    """Abort a copy before it fills a file system. That would pause the VMs there, and it may be the host's own."""
-    while files:
-        for volume in files:
-            with suppress(ClientError, OSError):  # the copy fails by itself
-                free_space = await asyncio.to_thread(host.volumes.free_space, volume)
-                if free_space < _MIN_FREE_SPACE:
-                    reserve = format_size(_MIN_FREE_SPACE)
-                    text = f"storage {volume.storage.name} is almost full: a copy must leave {reserve} free"
-                    sender.fail(Failed(text, "free up space there, such as in `dump`, or choose another storage"))
-                    return
-        await asyncio.sleep(_FREE_SPACE_INTERVAL)
+async def _watch_free_space(sender: Sender, spaces: Collection[Space]) -> None:
+    """Abort a copy before it fills a file system or a pool."""
+    sender.fail(await wait_until_full(spaces))
 
 
 @contextmanager

@@ -69,7 +69,7 @@ class FakeQemu:
             case "query-jobs":
                 return list(self.jobs)
             case "query-named-block-nodes":
-                return [{"node-name": "scsi0", "image": {"virtual-size": 512}}]
+                return [{"node-name": "scsi0", "image": {"virtual-size": 512}}] if self._disks else []
             case "query-blockstats":
                 return [{"node-name": "scsi0", "stats": {"rd_bytes": 512, "wr_bytes": 512}}]
             case "qom-get":
