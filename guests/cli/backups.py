@@ -98,6 +98,9 @@ async def restore(
 
     The backup is verified first, and no guest is overwritten. If the original
     guest still exists, the new one gets new MAC addresses and a new UUID.
+
+    The command shows the settings that reach beyond the guest, such as its
+    bridges. Check them before you start it. onboot is not restored.
     """
     result = await backups.restore(session, backup, new, on, storage)
     print_result(ui, result, describe_start(start_command(ui, result["id"])))

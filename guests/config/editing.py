@@ -15,6 +15,7 @@ from guests.config.syntax import split_properties
 UNUSED_KEY = re.compile(r"unused\d{1,3}", re.ASCII)
 MAX_SIZE = 1 << 50  # bytes
 _UNITS = {"K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
+_ADDRESS = re.compile(r"(?<==)(?:[0-9A-F]{2}:){5}[0-9A-F]{2}")
 _NOT_COPIED = re.compile(r"unused\d+|lock|parent|cipassword-id")
 _AT_ONCE = re.compile(rf"{UNUSED_KEY.pattern}|description|tags|meta|parent|onboot|protection|lock|startup")
 
@@ -76,7 +77,7 @@ def with_volume(value: str, volume: object, **more: str) -> str:
 
 def address_of(value: str) -> str:
     """Return the MAC address in the value of a network interface's key, or ""."""
-    found = re.search(r"(?<==)([0-9A-F]{2}:){5}[0-9A-F]{2}", value.upper())
+    found = _ADDRESS.search(value.upper())
     return found[0] if found else ""
 
 
@@ -103,8 +104,9 @@ def seed_volume(storage: str, is_directory: bool, vmid: int) -> str:
 
 def list_identities(keys: Mapping[str, str]) -> set[str]:
     """Return the MAC addresses and the UUID of a guest, which no other guest should have."""
-    addresses = {address_of(value) for key, value in keys.items() if NIC_KEY.fullmatch(key)}
-    return {*addresses, *re.findall(r"uuid=([\w-]+)", keys.get("smbios1", "").lower())} - {""}
+    interfaces = ",".join(value for key, value in keys.items() if NIC_KEY.fullmatch(key))
+    addresses = _ADDRESS.findall(interfaces.upper())  # all of them: in a forged line, the first may be a decoy
+    return {*addresses, *re.findall(r"uuid=([\w-]+)", keys.get("smbios1", "").lower())}
 
 
 def describe_new(keys: Mapping[str, str], disks: Sequence[str], cdrom: str, nics: Sequence[str]) -> dict[str, str]:

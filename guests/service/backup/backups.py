@@ -24,7 +24,11 @@ from guests.config.guest_file import format_keys, read_keys
 from guests.config.machine import parse_machine
 from guests.config.storage import Volume
 from guests.qemu.archive import Archive, Backup, Manifest, parse_backup
+from guests.qemu.free_space import require_space, space_of
+from guests.qemu.images import ImageFile, Implausible, Measured, measure_image
+from guests.qemu.launcher import Launcher
 from guests.service.activity import Aborted, Activity, Answer, Busy, Caller, Rank
+from guests.service.backup.review import review_keys
 from guests.service.host import Host, as_client_error
 from guests.service.storage import volume_transaction
 from guests.service.storage.disk_copy import copy_volumes, current_keys, measure
@@ -116,7 +120,7 @@ def _read_rows(archive: Archive, vmid: int | None) -> list[Answer]:
 async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, storage: str | None) -> Answer:
     """Verify a whole backup, then create a VM from it on this node. Return {"id": the VM's ID}.
 
-    The VM gets new MAC addresses and a new UUID if another guest has any of the old ones.
+    The VM gets new MAC addresses and a new UUID if another guest has any of the old ones. It does not start at boot.
 
     backup:  the backup's name, as `list_backups` returns it. Raises UsageError if it is malformed.
     vmid:    the VM's ID, or None for the next free ID.
@@ -146,7 +150,13 @@ async def restore(host: Host, caller: Caller, backup: str, vmid: int | None, sto
             await activity.step(f"the VM gets new MAC addresses and a new UUID: VM {twin.vmid} uses the old ones")
 
         restored_keys = editing.derive_keys(keys, vmid, volumes, mac_prefix)
-        await transaction.commit(format_keys(restored_keys), hide_password=True)
+        review = review_keys(vmid, restored_keys)
+        for line in review.shown:
+            await activity.step(line)
+        for line in review.warnings:
+            await activity.warn(line)
+
+        await transaction.commit(format_keys(review.keys), hide_password=True)
         await host.announce(activity, f"was restored from {source}")
     return {"id": vmid}
 
@@ -178,12 +188,30 @@ async def _restore_disks(
         source = replace(backup.volume(disk.key), window=disk.window)
         target_storage = _choose_storage(transaction, disk, storage)
         image_format = "qcow2" if DISK_KEY.fullmatch(disk.key) else "raw"
-        size = await measure(host, source)
+        measured = await _examine(transaction, backup, disk.key)
         sources[disk.key] = source
-        targets[disk.key] = await transaction.create(target_storage, size, image_format)
+        targets[disk.key] = await transaction.create(target_storage, disk.window or measured.size, image_format)
+        await asyncio.to_thread(require_space, space_of(host.volumes, targets[disk.key]), measured.growth)
 
     await copy_volumes(host, transaction.activity, sources, targets, None)
     return targets
+
+
+async def _examine(transaction: VolumeTransaction, backup: Backup, key: str) -> Measured:
+    """Check and measure a disk's image in a backup, in the same way as an image that is imported."""
+    host = transaction.host
+    activity = transaction.activity
+
+    def examine() -> Measured:
+        launcher = Launcher(host.paths, host.volumes, on_change=lambda: None)  # for another thread's event loop
+        with host.volumes.pin(backup.volume(key)) as pinned:
+            return measure_image(launcher, f"{activity.vmid}-from", ImageFile(pinned, "qcow2"))
+
+    try:
+        return await activity.run("reading the image", examine)
+    except Implausible as error:
+        hint = f"choose another one from `clusterctl guest backups {backup.vmid}`"
+        raise Failed(f"the backup {backup} is damaged or forged: {key} {error.message}", hint) from None
 
 
 def _choose_storage(transaction: VolumeTransaction, disk: Disk, wanted: str | None) -> str:
