@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from typing import Any
 
@@ -52,7 +53,8 @@ def test_all_files_that_qemu_has_loaded_are_watched(nodes: list[NamespaceHost], 
     maps = one.run("cat", f"/proc/{main_pid(one, 'clusterd-guest@108.service')}/maps").stdout
     one.run_line(f"qm stop 108 && {CTL} guest destroy 108 --yes")
 
-    loaded = set(re.findall(r" r-xp .* (/(?:usr|lib)\S+)", maps))
+    # In QEMU's root, /lib is a mount instead of a link to /usr/lib.
+    loaded = {os.path.realpath(path) for path in re.findall(r" r-xp .* (/(?:usr|lib)\S+)", maps)}
     watched = {str(path.resolve()) for path in list_files(parse_machine(108, text))}
     plugins = {path for path in loaded if re.search("/sasl2/|/libdb-", path)}  # SPICE loads them, and is not used
     assert loaded - plugins == watched

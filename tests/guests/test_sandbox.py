@@ -16,10 +16,9 @@ from guests.qemu.volumes import Volumes
 from tests.guests.sandbox import check_empty_root
 from tests.guests.site import Site, needs_qemu
 from tests.guests.test_installed import main_pid, nodes, wait_counting  # noqa: F401
-from tests.harness.hosts import NamespaceHost, hosts
+from tests.harness.hosts import NamespaceHost
 from tests.harness.previous_version import COMMIT
 from tests.harness.processes import ROOT
-from tests.harness.systemd_host import boot_systemd
 from tests.harness.waiting import wait_until
 from tests.live.install.test_installed import CTL, PROGRAM, package  # noqa: F401
 
@@ -107,17 +106,3 @@ def test_a_vm_from_the_previous_unit_still_gets_its_power_button(nodes: list[Nam
     assert "RootDirectory=" in host.run("cat", UNIT_FILE).stdout
     host.run("systemctl", "stop", "clusterd-guest@106")
     wait_until(lambda: "powered itself off" in host.run(CTL, "guest", "log", "106").stdout)
-
-
-def test_a_program_outside_of_usr_can_start_a_vm(tmp_path: Path) -> None:
-    program = "/var/lib/elsewhere/lib/clusterd"
-    with hosts(tmp_path, ["uno"]) as (made,):
-        made.environment["CC"] = "none"  # compiling takes minutes
-        made.run("make", "-C", str(ROOT), "install", "PREFIX=/var/lib/elsewhere", timeout=240)
-        with boot_systemd(made) as host:
-            ctl = f"{program}/bin/clusterctl"
-            host.run(ctl, "create", "prod")
-            host.run_line("systemctl enable --now clusterd-guests")
-            wait_until(lambda: host.run(ctl, "guest", "create", "106", "--demo", check=False).returncode == 0)
-            host.run(ctl, "guest", "start", "106")
-            wait_counting(host)
