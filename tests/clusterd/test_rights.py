@@ -268,6 +268,7 @@ LITERAL_PATHS = (
 )
 """Paths of the tree that would bypass clusterd/paths.py, and with it the test of that list."""
 OTHER_NAMES = {"discarded", "before-joining", "pve2-node/", "idempotency-key", "backup", "pveproxy-ssl.key"}
+OTHER_NAMES |= {"cipassword", "cipassword-id"}
 """Matches that are none of these, such as directories on the disk and examples."""
 
 
