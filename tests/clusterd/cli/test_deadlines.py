@@ -55,6 +55,7 @@ OTHERS = """
     guest replicate 100 n2; guest next-id; guest release; storage list;
     guest renumber 100 101; guest vnc 100; storage rename local other;
     guest set 100 cores=2; guest import 100 local:import/a local; guest resize 100 scsi0 1G; guest eject 100;
+    guest hide-passwords;
     guest template 100; guest clone 100; guest rule; guest backup 100; guest backups; guest restore local:backup/vm-1-a;
     qm set 100 --cores 2; qm clone 100 101; qm template 100; qm resize 100 scsi0 1G; qm disk resize 100 scsi0 1G;
     qm importdisk 100 local:import/a local; qm disk import 100 local:import/a local;
