@@ -13,7 +13,7 @@ from guests.admin.session import Session
 from guests.cluster import tree
 from guests.cluster.overview import read_reports
 from guests.cluster.tree import Change
-from guests.config.backup_plan import BackupPlan
+from guests.config.backup_plan import MAX_LISTED, BackupPlan
 
 _MAX_VMID_DIGITS = 10
 
@@ -130,7 +130,7 @@ async def restore(session: Session, backup: str, vmid: int | None, node: str | N
     storage: for all disks, or None for their original storages.
     """
     wanted = (await tree.require_node(session.cluster, node))["name"]
-    holders = await _find_holders(session, backup)
+    holders = await _find_holders(session, backup, wanted)
     holder = wanted if wanted in holders else holders[0]
 
     answer = await session.ask(holder, "restore", backup=backup, vmid=vmid, storage=storage)
@@ -139,14 +139,19 @@ async def restore(session: Session, backup: str, vmid: int | None, node: str | N
     return await migrate_new_guest(session, restored_vmid, holder, node)
 
 
-async def _find_holders(session: Session, backup: str) -> list[str]:
-    """Return the nodes that can read a backup. Raises ClientError if there is none."""
+async def _find_holders(session: Session, backup: str, wanted: str) -> list[str]:
+    """Return the nodes that can read a backup. Raises ClientError if there is none.
+
+    wanted: the node to try if the lists of backups are incomplete.
+    """
     original_vmid = _parse_vmid(backup)
     if original_vmid is not None:
         rows, errors = await _collect_backups(session, original_vmid)
         holders = [name for row in rows if row["backup"] == backup for name in row["nodes"]]
         if holders:
             return holders
+        if len(rows) >= MAX_LISTED:
+            return [wanted]
 
         # The backup may be on a node that could not list its backups.
         if errors:

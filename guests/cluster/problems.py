@@ -28,6 +28,7 @@ _FIXED_BY_CHANGES = (
     "guest_qemu_outdated",
     "guest_stray_copy",
     "guest_backup_failed",
+    "guest_backup_late",
 )
 """The codes of the problems whose fix needs quorum."""
 

@@ -12,6 +12,8 @@ from guests.config.syntax import parse_number, require_match, split_properties
 
 DEFAULT_TIME = "02:00"
 DEFAULT_KEEP = "7"
+MAX_LISTED = 500
+"""The number of backups that a node lists for each storage."""
 _PERIODS = {"last": "%F %T", "hourly": "%F %H", "daily": "%F", "weekly": "%G %V", "monthly": "%Y %m", "yearly": "%Y"}
 _FIRST_SUNDAY = 3 * 86400  # Unix time
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from clusterd.client import ConfigRefused
 from clusterd.config.section_file import Section
@@ -43,11 +43,12 @@ class Storage:
 class Volume:
     """A disk image or a block device.
 
-    name:   its name in the storage, such as `100/vm-100-disk-0.qcow2` or `vm-100-disk-0`.
-    owner:  the ID of the guest for which it was created; 0 for an ISO image.
-    format: raw or qcow2.
-    base:   the name of the template's volume, if this one was created as its linked clone; otherwise "".
-    window: the number of bytes at its start that a guest sees; 0 for all.
+    name:     its name in the storage, such as `100/vm-100-disk-0.qcow2` or `vm-100-disk-0`.
+    owner:    the ID of the guest for which it was created; 0 for an ISO image.
+    format:   raw or qcow2.
+    base:     the name of the template's volume, if this one was created as its linked clone; otherwise "".
+    window:   the number of bytes at its start that a guest sees; 0 for all.
+    identity: the device and inode number of a file that is being filled. No other file is accepted in its place.
     """
 
     storage: Storage
@@ -56,6 +57,7 @@ class Volume:
     format: str
     base: str = ""
     window: int = 0
+    identity: tuple[int, int] | None = field(default=None, compare=False)
 
     def __str__(self) -> str:
         return f"{self.storage.name}:{self.base}/{self.name}" if self.base else f"{self.storage.name}:{self.name}"
@@ -67,7 +69,7 @@ class Volume:
 
     def variant(self, suffix: str) -> Volume:
         """Return this volume with a suffix added to its name. Guest configurations cannot refer to such names."""
-        return replace(self, name=f"{self.name}.{suffix}", base="")
+        return replace(self, name=f"{self.name}.{suffix}", base="", identity=None)
 
 
 class Storages:

@@ -15,7 +15,7 @@ import os
 import re
 import stat
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -23,8 +23,10 @@ from typing import NamedTuple
 from pydantic import TypeAdapter
 
 from clusterd.client import ConfigRefused, Conflict, Failed, NotFound
+from clusterd.text import format_size
 from guests.config.storage import Storage, Volume
 from guests.qemu.folders import pin_file
+from guests.qemu.limits import largest_file
 from guests.qemu.paths import sync_path
 from guests.qemu.volumes import Volumes
 
@@ -32,6 +34,9 @@ CONFIGURATION, _MANIFEST, _SUMS = "guest.conf", "backup.json", "SHA256SUMS"
 _FOLDER, _PARTIAL, _TIME = "dump", ".partial", "%Y%m%dT%H%M%SZ"
 _NAME = re.compile(r"vm-([1-9]\d{0,9})-(\d{8}T\d{6}Z)", re.ASCII)
 _MAX_TEXT, _PIECE = 256 << 10, 1 << 20  # bytes
+_MAX_CONFIGURATION = 2 << 20  # bytes; more than a file of the cluster can have
+_Report = Callable[[str], None]
+"""A function that regularly receives a text about the progress. It raises an error to abort."""
 
 
 class Manifest(NamedTuple):
@@ -89,17 +94,27 @@ class Archive:
         found = (parse_backup(self._storage, name) for name in self._list_names())
         return sorted(filter(None, found), key=lambda one: one.time)
 
-    def seal(self, backup: Backup, text: str, manifest: Manifest, check: Callable[[], None]) -> int:
+    def seal(self, backup: Backup, text: str, manifest: Manifest, images: Mapping[str, Volume], report: _Report) -> int:
         """Complete a backup whose images have been written, and return its size in bytes.
 
-        check: raises an error to abort.
+        images: disk key -> the image as it was created, with the disk's size as its `window`.
         """
+        files = {key: self._measure_written(image) for key, image in images.items()}
+        texts = {
+            _MANIFEST: json.dumps(manifest._replace(files=files)._asdict(), indent=2) + "\n",
+            CONFIGURATION: text,
+        }
+        contents = {name: content.encode() for name, content in texts.items()}
+        pins = {key: self._volumes.pin(image) for key, image in images.items()}
+        contents[_SUMS] = "".join(_compute_sums(contents, pins, files, report)).encode()
+
         with self._volumes.pin_folder(self._storage, f"{_FOLDER}/{backup.name}{_PARTIAL}", create=True) as folder:
-            files = {key: (folder / f"{key}.qcow2").lstat().st_size for key in manifest.files}
-            _write(folder / CONFIGURATION, text)
-            _write(folder / _MANIFEST, json.dumps(manifest._replace(files=files)._asdict(), indent=2) + "\n")
-            _write(folder / _SUMS, _compute_sums(folder, files, check, sync=True))
+            for name, content in contents.items():
+                _write(folder / name, content)
             sync_path(folder)
+
+        for image in images.values():
+            self._volumes.sync(image)  # this also fails if it has been replaced in the meantime
         with self._volumes.pin_folder(self._storage, _FOLDER) as folder:
             if os.path.lexists(folder / backup.name):
                 raise Conflict(f"the backup {backup} already exists", "run the command again")
@@ -107,15 +122,24 @@ class Archive:
             sync_path(folder)
         return sum(files.values())
 
+    def _measure_written(self, image: Volume) -> int:
+        """Return the size of a new image's file. Raises Failed if it is far larger than its disk could make it."""
+        with self._volumes.pin(image) as pinned:
+            size = pinned.stat().st_size
+        if size > 2 * largest_file(image.window):
+            text = f"another program has enlarged the new file {self._volumes.path(image)} to {format_size(size)}"
+            raise Failed(text, f"check who can write to the storage {self._storage.name}")
+        return size
+
     def describe(self, backup: Backup) -> Manifest | None:
         """Return a backup's manifest, or None if that is damaged, or an image is missing or has another size."""
         with suppress(OSError, ValueError, ConfigRefused), self._pin(backup) as folder:
-            manifest = TypeAdapter(Manifest).validate_json(_read(folder / _MANIFEST))
+            manifest = TypeAdapter(Manifest).validate_json(_read(folder / _MANIFEST).decode(errors="replace"))
             sizes = {key: (folder / f"{key}.qcow2").lstat().st_size for key in manifest.files if key.isalnum()}
             return manifest if sizes == manifest.files else None
         return None
 
-    def verify(self, backup: Backup, check: Callable[[], None]) -> tuple[Manifest, str]:
+    def verify(self, backup: Backup, report: _Report) -> tuple[Manifest, str]:
         """Read a whole backup, and return its manifest and the guest's file. Raises Failed if it is damaged."""
         hint = f"choose another one from `clusterctl guest backups {backup.vmid}`"
         if backup.name not in self._list_names():
@@ -123,10 +147,16 @@ class Archive:
         if (manifest := self.describe(backup)) is None:
             raise Failed(f"the backup {backup} is incomplete or damaged", hint)
         with self._pin(backup) as folder:
-            text, listed = _read(folder / CONFIGURATION), _read(folder / _SUMS).splitlines()
-            if wrong := [one for one in _compute_sums(folder, manifest.files, check).splitlines() if one not in listed]:
-                raise Failed(f"the backup {backup} is damaged: {wrong[0].split()[1]} has a wrong checksum", hint)
-        return manifest, text
+            contents = {
+                _MANIFEST: _read(folder / _MANIFEST),
+                CONFIGURATION: _read(folder / CONFIGURATION, _MAX_CONFIGURATION),
+            }
+            listed = _read(folder / _SUMS).decode(errors="replace").splitlines()
+            pins = {key: pin_file(folder / f"{key}.qcow2") for key in manifest.files}
+            for line in _compute_sums(contents, pins, manifest.files, report):
+                if line.rstrip() not in listed:
+                    raise Failed(f"the backup {backup} is damaged: {line.split()[1]} has a wrong checksum", hint)
+        return manifest, contents[CONFIGURATION].decode(errors="replace")
 
     def remove(self, backup: Backup) -> None:
         with self._volumes.pin_folder(self._storage, _FOLDER) as folder:
@@ -163,29 +193,43 @@ class Archive:
         return []
 
 
-def _compute_sums(folder: Path, keys: Iterable[str], check: Callable[[], None], *, sync: bool = False) -> str:
-    lines = []
-    for name in (_MANIFEST, CONFIGURATION, *(f"{key}.qcow2" for key in keys)):
+def _compute_sums(
+    contents: Mapping[str, bytes],
+    images: Mapping[str, AbstractContextManager[Path]],
+    sizes: Mapping[str, int],
+    report: _Report,
+) -> Iterator[str]:
+    """Yield the lines of SHA256SUMS.
+
+    contents: the name of a small file -> its content.
+    images:   disk key -> what pins its image.
+    sizes:    disk key -> the size of its image in bytes. Nothing beyond it is read, even if the file grows.
+    """
+    for name, content in contents.items():
+        yield f"{hashlib.sha256(content).hexdigest()}  {name}\n"
+
+    total = format_size(sum(sizes.values()))
+    done = 0
+    for key, image in images.items():
         digest = hashlib.sha256()
-        with pin_file(folder / name) as pinned, pinned.open("rb") as file:
-            if sync:
-                os.fsync(file.fileno())
-            while piece := file.read(_PIECE):
-                check()
+        end = done + sizes[key]
+        with image as pinned, pinned.open("rb") as file:
+            while piece := file.read(min(_PIECE, end - done)):
                 digest.update(piece)
-        lines.append(f"{digest.hexdigest()}  {name}\n")
-    return "".join(lines)
+                done += len(piece)
+                report(f"{format_size(done)} of {total}")
+        yield f"{digest.hexdigest()}  {key}.qcow2\n"
 
 
-def _read(path: Path) -> str:
-    with pin_file(path) as pinned, pinned.open(errors="replace") as file:
-        return file.read(_MAX_TEXT)
+def _read(path: Path, limit: int = _MAX_TEXT) -> bytes:
+    with pin_file(path) as pinned, pinned.open("rb") as file:
+        return file.read(limit)
 
 
-def _write(path: Path, text: str) -> None:
+def _write(path: Path, content: bytes) -> None:
     """Create a file that only its owner can read, because a VM's configuration may have a password."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)  # this follows no link
-    with os.fdopen(descriptor, "w") as file:
-        file.write(text)
+    with os.fdopen(descriptor, "wb") as file:
+        file.write(content)
         file.flush()
         os.fsync(file.fileno())

@@ -73,7 +73,7 @@ def guest_arguments(machine: Machine, given: Descriptors, *, incoming: bool) -> 
 
     incoming: True to wait for an incoming migration instead of booting.
     """
-    unlocked = [FIRMWARE, *(disk.key for disk in machine.disks if disk.cdrom)]
+    unlocked = [FIRMWARE, *(disk.key for disk in machine.disks if disk.read_only)]
     pairs = [
         *_common(machine.name, given, unlocked),
         *_board(machine),
@@ -93,7 +93,7 @@ def disks_arguments(name: str, given: Descriptors) -> list[str]:
     return _flatten([*_common(name, given), ("-machine", "none")])
 
 
-def block_node(name: str, image: Image, fdset: int, *, locks: bool = True) -> dict[str, Any]:
+def block_node(name: str, image: Image, fdset: int) -> dict[str, Any]:
     """Return the `blockdev-add` options for an image whose file descriptors QEMU has in the fd set `fdset`."""
     shared = {
         "read-only": len(image.descriptors) == 1,
@@ -103,7 +103,7 @@ def block_node(name: str, image: Image, fdset: int, *, locks: bool = True) -> di
     file = {
         "driver": "host_device" if image.is_device else "file",
         "filename": f"/dev/fdset/{fdset}",
-        "locking": _switch(locks),
+        "locking": _switch(image.locks),
         **shared,
     }
     node: dict[str, Any] = {"driver": image.format, **shared, "file": file}
@@ -112,7 +112,8 @@ def block_node(name: str, image: Image, fdset: int, *, locks: bool = True) -> di
         # Without an explicit null, QEMU would open the backing file that the image's header names.
         node["backing"] = None
         if image.base:
-            node["backing"] = block_node(f"base-{name}", image.base, fdset + _BASE_FDSET_OFFSET)
+            base = image.base._replace(locks=False)  # all linked clones of the template have it open
+            node["backing"] = block_node(f"base-{name}", base, fdset + _BASE_FDSET_OFFSET)
 
     if image.window:
         node = {"driver": "raw", **shared, "size": image.window, "file": node}
@@ -129,8 +130,7 @@ def _flatten(pairs: list[tuple[str, str]]) -> list[str]:
 def _common(name: str, given: Descriptors, unlocked: Collection[str] = ()) -> Arguments:
     """Yield the command-line options that all QEMU processes share.
 
-    unlocked: the keys of the CD/DVD drives and the firmware. Their images are opened without file locking, because any
-              other QEMU process could hold a conflicting lock on them.
+    unlocked: the keys of the read-only disks, the CD/DVD drives and the firmware. See `locks` in Image.
     """
     yield "-name", name
     yield "-display", "none"
@@ -148,7 +148,8 @@ def _common(name: str, given: Descriptors, unlocked: Collection[str] = ()) -> Ar
         if image.base:
             for descriptor in image.base.descriptors:
                 yield "-add-fd", f"fd={descriptor},set={fdset + _BASE_FDSET_OFFSET}"
-        node = block_node(key, image, fdset, locks=key not in unlocked)
+        locks = image.locks and key not in unlocked
+        node = block_node(key, image._replace(locks=locks), fdset)
         yield "-blockdev", json.dumps(node)
 
 

@@ -52,6 +52,7 @@ class Source(NamedTuple):
     size:   the image's virtual size in bytes.
     helper: a name for the QEMU that reads it; "" for one that is unique to this process.
     growth: see `Measured`.
+    locks:  see `Image`.
     """
 
     path: str
@@ -60,6 +61,7 @@ class Source(NamedTuple):
     size: int
     helper: str = ""
     growth: int = 0
+    locks: bool = True
 
 
 def find_paths(socket: str) -> HostPaths:
@@ -72,11 +74,11 @@ def find_paths(socket: str) -> HostPaths:
     return HostPaths(folder if is_lab else None)
 
 
-def examine_volume(paths: HostPaths, volume: Volume, helper: str, opened: ExitStack) -> Source:
+def examine_volume(paths: HostPaths, volume: Volume, helper: str, opened: ExitStack, *, locks: bool = True) -> Source:
     """Like `examine_image`, but for a volume. A VM can forge a header, so the format of its disk is never guessed."""
     pinned = opened.enter_context(Volumes(paths).pin(replace(volume, base="")))
     known_format = volume.format if volume.owner else ""
-    source = Source(str(volume), pinned, known_format, size=0, helper=helper)
+    source = Source(str(volume), pinned, known_format, size=0, helper=helper, locks=locks)
     return _examine(paths, source, opened)
 
 
@@ -107,7 +109,7 @@ def _examine(paths: HostPaths, source: Source, opened: ExitStack) -> Source:
             raise UsageError(f"{path} is compressed", "unpack it first")
 
         launcher, helper = _prepare_qemu(paths, source, opened)
-        measured = measure_image(launcher, helper, ImageFile(pinned, image_format))
+        measured = measure_image(launcher, helper, ImageFile(pinned, image_format, source.locks))
     except NeedsOtherFile:
         hint = "if you trust it, first merge them with `qemu-img convert`"
         raise UsageError(f"{path} refers to other files", hint) from None
@@ -118,7 +120,7 @@ def _examine(paths: HostPaths, source: Source, opened: ExitStack) -> Source:
 
     if image_format == "qcow2" and is_truncated(pinned):
         raise UsageError(f"{path} is incomplete: some of its data is missing", "download or copy it again")
-    return Source(path, pinned, image_format, measured.size, source.helper, measured.growth)
+    return Source(path, pinned, image_format, measured.size, source.helper, measured.growth, source.locks)
 
 
 def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> None:
@@ -128,7 +130,7 @@ def write_image(paths: HostPaths, source: Source, volume: Volume, size: int) -> 
         with Volumes(paths).pin(volume) as target, ExitStack() as opened:
             require_space(space, source.growth)
             launcher, helper = _prepare_qemu(paths, source, opened)
-            image = ImageFile(source.pinned, source.format)
+            image = ImageFile(source.pinned, source.format, source.locks)
             if volume.format == "raw" or is_private(target):
                 convert_image(launcher, helper, image, ImageFile(target, volume.format), [space])
                 return

@@ -80,10 +80,11 @@ class Measured(NamedTuple):
 
 
 class ImageFile(NamedTuple):
-    """A file or a block device, and the format of its content."""
+    """A file or a block device, and the format of its content. locks: see Image."""
 
     path: Path
     format: str
+    locks: bool = True
 
 
 def detect_format(path: Path) -> str:
@@ -157,7 +158,7 @@ def measure_image(launcher: Launcher, name: str, source: ImageFile) -> Measured:
         file_size = file.seek(0, os.SEEK_END)
 
     async def measure() -> Measured:
-        async with _launch(launcher, name, source.path, None) as qemu:
+        async with _launch(launcher, name, source, None) as qemu:
             size = await _add_source(qemu, source.format)
             if source.format == "raw":
                 return Measured(size, growth=0)
@@ -205,7 +206,7 @@ def convert_image(
         return error
 
     async def convert() -> None:
-        async with _launch(launcher, name, source.path, target) as qemu:
+        async with _launch(launcher, name, source, target) as qemu:
             size = await _add_source(qemu, source.format)
 
             # A mirror needs two nodes of the same size, but the target may be larger.
@@ -232,7 +233,7 @@ def merge_image(launcher: Launcher, name: str, changes: Path, base: ImageFile) -
     """Write the allocated blocks of the qcow2 image `changes` to `base`, and flush them. This is idempotent."""
 
     async def merge() -> None:
-        async with _launch(launcher, name, changes, base) as qemu:
+        async with _launch(launcher, name, ImageFile(changes, "qcow2"), base) as qemu:
             await _add_source(qemu, "qcow2", backing="target")
             await _run_job(qemu, "block-commit", {})
 
@@ -241,12 +242,14 @@ def merge_image(launcher: Launcher, name: str, changes: Path, base: ImageFile) -
 
 
 @asynccontextmanager
-async def _launch(launcher: Launcher, name: str, source: Path, target: ImageFile | None) -> AsyncIterator[Instance]:
+async def _launch(
+    launcher: Launcher, name: str, source: ImageFile, target: ImageFile | None
+) -> AsyncIterator[Instance]:
     """Start a helper QEMU process with the block nodes `bytes` (the source image) and `target`, and yield it.
 
     The source is opened as a raw file, so that a forged size in its header cannot increase QEMU's resource limits.
     """
-    images = {"bytes": partial(_open, ImageFile(source, "raw"), os.O_RDONLY)}
+    images = {"bytes": partial(_open, source._replace(format="raw"), os.O_RDONLY)}
     if target is not None:
         images["target"] = partial(_open, target, os.O_RDONLY, os.O_RDWR)
     async with launcher.launch_helper(name, images) as qemu:
@@ -256,7 +259,7 @@ async def _launch(launcher: Launcher, name: str, source: Path, target: ImageFile
 def _open(image: ImageFile, *modes: int) -> Image:
     descriptors = tuple(os.open(image.path, mode | os.O_CLOEXEC) for mode in modes)
     is_device = stat.S_ISBLK(os.fstat(descriptors[0]).st_mode)
-    return Image(descriptors, image.format, is_device, direct=False)
+    return Image(descriptors, image.format, is_device, direct=False, locks=image.locks)
 
 
 async def _add_source(qemu: Instance, image_format: str, backing: str | None = None) -> int:

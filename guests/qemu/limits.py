@@ -23,6 +23,7 @@ _BASE = _GIB  # QEMU itself, graphics, TLS, and the buffers of a migration
 _TRANSLATED = 2 * _GIB  # without KVM: up to 1 GiB of translated code, and its tables
 _PER_CPU = 64 * _MIB  # its thread, the kernel's state, and the requests in its queues
 _PER_DISK = 512 * _MIB  # a transfer has up to 16 requests of 32 MiB in flight; qcow2 caches 32 MiB
+_MAX_BITMAPS = 2 * _GIB  # per disk, because QEMU can write any size into a qcow2 header; reached at 32 TiB
 _THREADS = 256  # in addition to those of the vCPUs; up to 64 of them wait for disks
 _THREAD_STACK = 8 * _MIB  # reserved, but hardly used
 _QUEUE_STACKS = 256 * _MIB  # also only reserved; a queue has 256 requests
@@ -63,7 +64,7 @@ def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits
     file_size = _METADATA
     for image in images:
         size = read_size(image)
-        memory += _PER_DISK + size // 16384  # 32 bitmaps with one bit for 64 KiB
+        memory += _PER_DISK + min(size // 16384, _MAX_BITMAPS)  # 32 bitmaps with one bit for 64 KiB
 
         is_writable = len(image.descriptors) > 1
         if not is_writable:
@@ -76,7 +77,7 @@ def compute_limits(machine: Machine | None, images: Collection[Image]) -> Limits
             largest += os.fstat(image.descriptors[0]).st_size
         file_size = max(file_size, largest)
         if _is_in_memory(image):
-            memory += largest
+            memory += min(largest, _read_capacity(image) or largest)
 
     tasks = _THREADS + 2 * cpus
     queues = max(1, cpus) * len(images)
@@ -107,6 +108,12 @@ def read_size(image: Image) -> int:
     with mmap.mmap(-1, 4096) as header:  # aligned, as O_DIRECT requires
         os.preadv(image.descriptors[0], [header], 0)
         return int.from_bytes(header[24:32])
+
+
+def _read_capacity(image: Image) -> int:
+    """Return the size in bytes of an image's file system, or 0 if it has no limit."""
+    status = os.fstatvfs(image.descriptors[0])
+    return status.f_blocks * status.f_frsize
 
 
 def _is_in_memory(image: Image) -> bool:

@@ -10,14 +10,14 @@ import os
 import shutil
 import struct
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
 from clusterd.client import ClientError, ConfigRefused, Conflict, Failed
 from clusterd.host import kernel
-from clusterd.host.pinning import name_of
+from clusterd.host.pinning import name_of, pin
 from guests.config.storage import Storage, Volume
 from guests.qemu import allow_list
 from guests.qemu.folders import pin_file, pin_folder
@@ -43,6 +43,8 @@ class Image(NamedTuple):
     direct:      True if the descriptors bypass the host's cache.
     window:      the number of bytes at its start that QEMU uses; 0 for all.
     base:        the read-only image of a template, which provides the blocks that a linked clone has not written.
+    locks:       False for a read-only image that the QEMUs of other VMs may have open. Any of them could hold a
+                 conflicting file lock, so QEMU must not use locks on it.
     """
 
     descriptors: tuple[int, ...]
@@ -51,6 +53,7 @@ class Image(NamedTuple):
     direct: bool
     window: int = 0
     base: Image | None = None
+    locks: bool = True
 
     @property
     def all_descriptors(self) -> tuple[int, ...]:
@@ -151,11 +154,13 @@ class Volumes:
             raise Failed(f"storage {storage.name} does not report its free space") from None
         return None
 
-    def create(self, volume: Volume, size: int, base: Volume | None = None) -> None:
-        """Create a volume of `size` bytes. Raises Conflict if it exists.
+    def create(self, volume: Volume, size: int, base: Volume | None = None, held: ExitStack | None = None) -> Volume:
+        """Create a volume of `size` bytes, and return it. Raises Conflict if it exists.
 
         base: a file or a thin volume on the same storage, whose content the new volume shares. Without a base, the new
               volume is empty.
+        held: keeps a new file pinned, so that its inode number neither changes nor is reused. The returned volume
+              then has an `identity`, which is valid until `held` is closed. Close it before removing the volume.
         """
         storage = volume.storage
         name = volume.name
@@ -165,8 +170,10 @@ class Volumes:
         if storage.kind == "dir":
             with self._pin_directory(volume, create=True) as path:
                 backing = ["-u", "-b", f"../{base.name}", "-F", base.format] if base else []
-                _create_image(path, volume.format, size, backing)
-        elif base is not None:
+                identity = _create_image(path, volume.format, size, backing, held)
+            return replace(volume, identity=identity)
+
+        if base is not None:
             run_program("lvm", "lvcreate", "-y", "-n", name, "-s", f"{storage.location}/{base.name}")
         elif storage.kind == "zfspool":
             run_program("zfs", "create", "-s", "-V", size, f"{storage.location}/{name}")
@@ -175,6 +182,7 @@ class Volumes:
             run_program("lvm", "lvcreate", "-y", "-n", name, "-V", f"{size}b", "-T", pool)
         else:
             run_program("lvm", "lvcreate", "-y", "-n", name, "-L", f"{size}b", storage.location)
+        return volume
 
     def grow(self, volume: Volume, size: int) -> int:
         """Enlarge a raw volume to at least `size` bytes, and return its size. Only QEMU can enlarge a qcow2 image."""
@@ -258,10 +266,16 @@ class Volumes:
         Child processes can use the path too. Raises ConfigRefused if the image has an external data file, or has a
         backing file without being a linked clone. This check is not sufficient for a qcow2 image that other users can
         modify (see `is_private`): they could add such a reference afterwards.
+
+        Raises Failed if the volume has an `identity`, and another file has taken its place.
         """
         self.activate(volume)
         is_device = volume.storage.kind != "dir"
         with self._pin_directory(volume) as path, pin_file(path, device=is_device) as pinned:
+            if volume.identity and volume.identity != _identify_file(pinned):
+                text = f"another program has replaced the new file {self.path(volume)}"
+                raise Failed(text, f"check who can write to the storage {volume.storage.name}")
+
             header = read_header(pinned) if volume.format == "qcow2" else Header()
             if header.has_data_file or (header.has_backing and not volume.base):
                 text = f"the volume {volume} refers to another file"
@@ -273,8 +287,8 @@ class Volumes:
         with self.pin(volume) as pinned:
             sync_path(pinned)
 
-    def open(self, volume: Volume, *, direct: bool, read_only: bool = False) -> Image:
-        """Open a volume for QEMU. See `pin`.
+    def open(self, volume: Volume, *, direct: bool, read_only: bool = False, locks: bool = True) -> Image:
+        """Open a volume for QEMU. See `pin` and Image.
 
         The base of a linked clone follows from the volume's name, never from its header. A clone that has been copied
         to another node is complete, and has no backing file.
@@ -301,7 +315,7 @@ class Volumes:
                 raise
 
         is_device = volume.storage.kind != "dir"
-        return Image(tuple(descriptors), volume.format, is_device, direct, volume.window, base)
+        return Image(tuple(descriptors), volume.format, is_device, direct, volume.window, base, locks)
 
     def identify(self, volume: Volume) -> str:
         """Return an ID for a volume, or "" if the volume does not exist.
@@ -398,8 +412,16 @@ def _read_free_thin_space(storage: Storage) -> int:
     return int(size * free_percent / 100)
 
 
-def _create_image(path: Path, image_format: str, size: int, options: list[str]) -> None:
-    """Create an empty image that only this user can read, and flush it to disk.
+def _identify_file(pinned: Path) -> tuple[int, int]:
+    """Return a file's device and inode number. Its owner would say nothing on NFS with root squashing, or on CIFS."""
+    status = pinned.stat()
+    return status.st_dev, status.st_ino
+
+
+def _create_image(
+    path: Path, image_format: str, size: int, options: list[str], held: ExitStack | None
+) -> tuple[int, int] | None:
+    """Create an empty image that only this user can read, and flush it to disk. Return its identity if it is `held`.
 
     qemu-img rereads the header of a qcow2 image that it has just created. Anyone who can write to the storage could
     swap in a malicious header before then. A qcow2 image is therefore built in memory, and then copied to `path`.
@@ -418,7 +440,13 @@ def _create_image(path: Path, image_format: str, size: int, options: list[str]) 
             path.unlink(missing_ok=True)
             raise
         os.fsync(file.fileno())
+
+        identity = None
+        if held is not None:
+            pinned = held.enter_context(pin(name_of(file.fileno()), follow=True))
+            identity = _identify_file(pinned)
     sync_path(path.parent)
+    return identity
 
 
 class Header(NamedTuple):

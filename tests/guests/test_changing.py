@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import io
 import os
 import shlex
@@ -126,6 +127,21 @@ def test_a_template_stays_as_it_is_while_clones_are_linked_to_it(site: Site) -> 
         site.run("stop", vmid)
         site.run("start", vmid)
         site.wait_counting(vmid)
+
+
+def test_a_lock_on_a_template_stops_no_clone_and_no_copy(site: Site) -> None:
+    """The QEMU of any linked clone can take this lock."""
+    base = site.add_guest(form="qcow2")
+    site.run("template", base)
+    linked = site.run("clone", base, site.next_vmid())["id"]
+    name = f"vm-{base}-disk-0.qcow2"
+    with (site.images(base, 1) / name).open("rb") as image:
+        fcntl.lockf(image, fcntl.LOCK_SH, 200, 100)
+        site.run("backup", linked)
+        site.run("start", linked)
+        site.run("backup", base)
+        site.run("clone", base, site.next_vmid(), "--full")
+        site.run("set", linked, f"scsi1=local:0,import-from=local:{base}/{name}")
 
 
 def test_a_linked_clone_is_replicated_moved_back_and_forth_and_taken(site: Site) -> None:

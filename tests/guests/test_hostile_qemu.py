@@ -100,6 +100,18 @@ def test_a_file_may_hold_the_whole_disk_beside_its_snapshots(
         assert least < compute_limits(None, [image]).file_size < most
 
 
+@pytest.mark.parametrize("in_memory", [False, True])
+def test_a_forged_header_hardly_raises_the_memory_limit(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_memory: bool
+) -> None:
+    monkeypatch.setattr("guests.qemu.limits._is_in_memory", lambda _: in_memory)
+    monkeypatch.setattr(os, "fstatvfs", lambda _: SimpleNamespace(f_blocks=1024, f_frsize=MIB))
+    with (tmp_path / "disk").open("w+b", buffering=0) as file:
+        file.write(b"QFI\xfb".ljust(24, b"\0") + (1 << 51).to_bytes(8))
+        image = Image((file.fileno(),) * 2, "qcow2", False, False)
+        assert compute_limits(None, [image]).memory < 5 * GIB
+
+
 def test_a_unit_gets_its_limits_before_it_becomes_qemu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     steps: list[Any] = []
 
@@ -219,6 +231,16 @@ def test_a_lock_on_a_cd_image_keeps_no_other_guest_from_starting() -> None:
     given = command_line.Descriptors({"monitor": 3, "power": 4}, images, {})
     nodes = [json.loads(one) for one in command_line.guest_arguments(machine, given, incoming=False) if one[0] == "{"]
     assert {node["node-name"]: node["file"]["locking"] for node in nodes} == {"ide2": "off", "ide0": "on"}
+
+
+def test_a_vm_locks_neither_its_template_nor_a_read_only_disk() -> None:
+    machine = parse_machine(100, "scsi0: local:100/a.qcow2\nscsi1: local:99/b.raw,ro=1")
+    base = Image((5,), "qcow2", False, False)
+    images = {"scsi0": Image((6, 7), "qcow2", False, False, base=base), "scsi1": Image((8,), "raw", False, False)}
+    given = command_line.Descriptors({"monitor": 3, "power": 4}, images, {})
+    arguments = command_line.guest_arguments(machine, given, incoming=False)
+    clone, read_only = [json.loads(one) for one in arguments if one[0] == "{"]
+    assert [node["file"]["locking"] for node in (clone, clone["backing"], read_only)] == ["on", "off", "off"]
 
 
 def test_a_qemu_whose_threads_keep_changing_has_not_ended(monkeypatch: pytest.MonkeyPatch) -> None:

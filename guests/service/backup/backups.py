@@ -5,20 +5,19 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import replace
+from collections.abc import Collection, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import Literal
 
 from clusterd.client import ClientError, ConfigRefused, Failed, NoDaemon, NoQuorum, UsageError
 from clusterd.paths import BACKUP_PLANS
-from clusterd.text import format_size
+from clusterd.text import format_age, format_size
 from guests.cluster import passwords, tree
 from guests.cluster.overview import find_other_manager
 from guests.cluster.reports import Trouble
 from guests.config import editing, password
-from guests.config.backup_plan import BackupPlan, parse_plan
+from guests.config.backup_plan import MAX_LISTED, BackupPlan, parse_plan
 from guests.config.devices import DISK_KEY, Disk
 from guests.config.guest_file import format_keys, read_keys
 from guests.config.machine import parse_machine
@@ -28,15 +27,17 @@ from guests.qemu.free_space import require_space, space_of
 from guests.qemu.images import ImageFile, Implausible, Measured, measure_image
 from guests.qemu.launcher import Launcher
 from guests.service.activity import Aborted, Activity, Answer, Busy, Caller, Rank
-from guests.service.backup.review import review_keys
+from guests.service.backup.review import replace_controls, review_keys
 from guests.service.host import Host, as_client_error
 from guests.service.storage import volume_transaction
-from guests.service.storage.disk_copy import copy_volumes, current_keys, measure
+from guests.service.storage.disk_copy import copy_volumes, current_keys, list_unwritten, measure
 from guests.service.storage.volume_transaction import VolumeTransaction
 
 INTERVAL, RETRY = 20.0, 900.0
 """Seconds between two checks of the schedules, and until a backup that has failed is tried again."""
-_MAX_LISTED = 500  # backups per storage
+_LONG = 600.0  # seconds after which a scheduled backup no longer holds up the next one
+_MAX_RUNNING = 4  # scheduled backups per node
+_MAX_DELAY = 6 * 3600.0  # seconds after which a backup that is due is overdue, even if its interval is longer
 
 
 async def back_up(host: Host, caller: Caller, vmid: int, storage: str, scheduled: bool) -> Answer:
@@ -60,19 +61,21 @@ async def _back_up(host: Host, activity: Activity, storage_name: str, scheduled:
     if omitted := [disk.key for disk in machine.disks if not disk.backup and not disk.cdrom]:
         await activity.warn(f"omitted because of backup=0: {', '.join(omitted)}")
     backup = Backup(storage, vmid, int(time.time()))
-    targets = {key: backup.volume(key, partial=True) for key in sources}
     step, discard = partial(host.storage_work.step, storage, activity), partial(archive.discard_partial, vmid)
     await step("preparing", discard)
     try:
-        for key, target in targets.items():
-            await step("preparing", partial(host.volumes.create, target, await measure(host, sources[key])))
-        is_clean = await copy_volumes(host, activity, sources, targets, instance)
-        manifest = Manifest(
-            machine.name, machine.smbios.get("uuid", ""), scheduled, is_clean, dict.fromkeys(sources, 0)
-        )
-        size = await host.storage_work.run(
-            storage, activity, "computing checksums", partial(archive.seal, backup, text, manifest)
-        )
+        with ExitStack() as held:
+            targets = {}
+            for key, source in sources.items():
+                disk_size = await measure(host, source)
+                target = replace(backup.volume(key, partial=True), window=disk_size)
+                targets[key] = await step("preparing", partial(host.volumes.create, target, disk_size, held=held))
+
+            unlocked = list_unwritten(guest, machine.disks)
+            is_clean = await copy_volumes(host, activity, sources, targets, instance, unlocked)
+            manifest = Manifest(machine.name, machine.smbios.get("uuid", ""), scheduled, is_clean, files={})
+            seal = partial(archive.seal, backup, text, manifest, targets)
+            size = await host.storage_work.run(storage, activity, "computing checksums", seal)
     finally:
         with suppress(ClientError, OSError):
             await step("cleaning up", discard)
@@ -90,7 +93,11 @@ async def list_backups(host: Host, caller: Caller, vmid: int | None) -> Answer:
     for storage in storages.usable():
         try:
             archive = Archive(host.volumes, storage)
-            rows += await host.storage_work.ask(storage, partial(_read_rows, archive, vmid))
+            newest = await host.storage_work.ask(storage, partial(_read_rows, archive, vmid))
+            rows += newest
+            if len(newest) == MAX_LISTED:
+                text = f"only the newest {MAX_LISTED} backups on {storage.name} are listed"
+                await caller.send("warning", f"{text}; see its directory `dump` for the others")
         except ConfigRefused:  # it is not a directory, or root does not allow it here
             continue
         except (ClientError, OSError) as error:
@@ -103,14 +110,14 @@ def _read_rows(archive: Archive, vmid: int | None) -> list[Answer]:
     """Describe the newest backups on one storage. `name` and `bytes` are None if a backup is damaged."""
     backups = [backup for backup in archive.list_backups() if vmid is None or backup.vmid == vmid]
     rows: list[Answer] = []
-    for backup in backups[-_MAX_LISTED:]:
+    for backup in backups[-MAX_LISTED:]:
         manifest = archive.describe(backup)
         row = {
             "backup": str(backup),
             "id": backup.vmid,
             "time": backup.time,
             "shared": backup.storage.shared,
-            "name": manifest.name[:128] if manifest else None,
+            "name": replace_controls(manifest.name[:128]) if manifest else None,
             "bytes": sum(manifest.files.values()) if manifest else None,
         }
         rows.append(row)
@@ -263,61 +270,171 @@ async def _discard_interrupted(host: Host) -> None:
                         await host.storage_work.step(storage, activity, "", partial(archive.discard_partial, vmid))
 
 
+@dataclass(slots=True)
+class _Job:
+    """The state of one guest's schedule on this node. Times are from `time.monotonic`.
+
+    text:       the schedule's file.
+    due_since:  when the backup was first found to be due, or None if it is not due.
+    started:    when the latest attempt began.
+    not_before: when the next attempt may begin.
+    failure:    why the latest check or attempt has failed.
+    is_urgent:  True if two backups have been missed, so that even a busy guest counts as a failure.
+    """
+
+    vmid: int
+    text: str
+    due_since: float | None = None
+    started: float = -math.inf
+    not_before: float = -math.inf
+    failure: Trouble | None = None
+    is_urgent: bool = False
+
+
 async def follow_plans(host: Host) -> None:
-    """Make the backups of this node's guests that are due, one after another, until the task is cancelled."""
-    failures: dict[tuple[int, str], tuple[float, Trouble]] = {}  # by guest and plan, with the time of the next attempt
+    """Make the backups of this node's guests that are due, until the task is cancelled.
+
+    They run one after another, but a backup that lasts long lets the next one begin. It gets no time limit, because a
+    large disk on a slow storage cannot be told from a QEMU that only pretends to copy.
+    """
+    jobs: list[_Job] = []
+    running: dict[asyncio.Task[None], _Job] = {}
     is_tidy = False
-    while True:
-        with suppress(ClientError):
-            me, owners = (await tree.require_node(host.cluster))["name"], await tree.read_owners(host.cluster)
-            files = (
-                {} if await find_other_manager(host.cluster) else await tree.read_by_vmid(host.cluster, BACKUP_PLANS)
-            )
-            own = {(vmid, file.text) for vmid, file in files.items() if owners.get(vmid) == me}
-            failures = {key: failure for key, failure in failures.items() if key in own}
-            for key in sorted(own):
-                if trouble := await _follow_plan(host, *key, may_run=time.monotonic() > failures.get(key, (0,))[0]):
-                    failures[key] = time.monotonic() + RETRY, trouble
-                elif trouble is None:
-                    failures.pop(key, None)
-                host.set_findings("backups", [trouble for _, trouble in failures.values()])
-            host.set_findings("backups", [trouble for _, trouble in failures.values()])
+    async with asyncio.TaskGroup() as group:
+        while True:
             if not is_tidy:
-                await tree.catch_up(host.cluster)
-                await _discard_interrupted(host)
-                is_tidy = True
-        await asyncio.sleep(INTERVAL)
+                with suppress(ClientError):
+                    await tree.catch_up(host.cluster)
+                    await _discard_interrupted(host)
+                    is_tidy = True
+
+            running = {task: job for task, job in running.items() if not task.done()}
+            busy = {job.vmid for job in running.values()}
+            with suppress(ClientError):
+                jobs = await _read_jobs(host, jobs)
+                for job in jobs:
+                    if job not in running.values():
+                        await _check_job(host, job)
+
+                idle = [job for job in jobs if job.vmid not in busy]
+                if chosen := _choose_job(idle, running.values()):
+                    chosen.started = time.monotonic()
+                    running[group.create_task(_run_job(host, chosen))] = chosen
+                    busy.add(chosen.vmid)
+                troubles = [job.failure or _find_delay(job, is_running=job.vmid in busy) for job in jobs]
+                host.set_findings("backups", filter(None, troubles))
+
+            if running:
+                await asyncio.wait(running, timeout=INTERVAL, return_when=asyncio.FIRST_COMPLETED)
+            else:
+                await asyncio.sleep(INTERVAL)
 
 
-async def _follow_plan(host: Host, vmid: int, text: str, may_run: bool) -> Trouble | Literal[False] | None:
-    """Make a guest's backup if it is due. Return the failure, None if all is well, or False if it must wait."""
-    command, late = f"clusterctl guest backup {vmid}", -math.inf
+async def _read_jobs(host: Host, previous: Sequence[_Job]) -> list[_Job]:
+    """Return a job for each schedule of this node's guests. It is the previous one if the schedule is unchanged."""
+    this_node = (await tree.require_node(host.cluster))["name"]
+    owners = await tree.read_owners(host.cluster)
+    if await find_other_manager(host.cluster):
+        return []
+
+    files = await tree.read_by_vmid(host.cluster, BACKUP_PLANS)
+    known = {(job.vmid, job.text): job for job in previous}
+    own = sorted((vmid, file.text) for vmid, file in files.items() if owners.get(vmid) == this_node)
+    return [known.get(key) or _Job(*key) for key in own]
+
+
+async def _check_job(host: Host, job: _Job) -> None:
+    """Find out from the storage whether a guest's backup is due, and record that in `job`."""
     try:
-        plan, now = parse_plan(text), time.time()
-        command += f" {plan.storage}"
-        archive = Archive(host.volumes, storage := (await host.read_storages()).find(plan.storage))
-        listed = await host.storage_work.ask(storage, archive.list_backups)
-        found = [one for one in listed if one.vmid == vmid and one.time <= now]
-        if found and found[-1].time >= int(plan.last_due(now)):
-            newest = await host.storage_work.ask(storage, partial(archive.describe, found[-1]))
-            if newest is not None:  # otherwise, it is damaged
-                return None
-        if not may_run:
-            return False
-        late = now - found[-1].time - 2 * plan.every if found else late
-        async with host.occupy(vmid, "it is being backed up", rank=Rank.BACKGROUND) as activity:
-            await _back_up(host, activity, plan.storage, True)
-            await host.storage_work.step(
-                storage, activity, "removing old backups", partial(_prune, archive, vmid, plan)
-            )
-        return None
+        plan = parse_plan(job.text)
     except ValueError as error:
-        reason, command = f"its schedule is invalid: {error}", f"{command} STORAGE --every 1d"
-    except (ClientError, OSError) as cause:
-        if isinstance(cause, Busy | Aborted | NoQuorum | NoDaemon) and late < RETRY:
-            return False
-        reason = as_client_error(cause).message
-    return Trouble("error", f"VM {vmid} was not backed up: {reason}", command, code="guest_backup_failed", guest=vmid)
+        _record_failure(job, f"its schedule is invalid: {error}", "STORAGE --every 1d")
+        return
+
+    now = time.time()
+    try:
+        storage = (await host.read_storages()).find(plan.storage)
+        archive = Archive(host.volumes, storage)
+        listed = await host.storage_work.ask(storage, archive.list_backups)
+        found = [one for one in listed if one.vmid == job.vmid and one.time <= now]
+        is_done = False
+        if found and found[-1].time >= int(plan.last_due(now)):
+            manifest = await host.storage_work.ask(storage, partial(archive.describe, found[-1]))
+            is_done = manifest is not None  # otherwise, it is damaged
+    except (NoQuorum, NoDaemon):
+        job.not_before = max(job.not_before, time.monotonic() + INTERVAL)
+        return
+    except (ClientError, OSError) as error:
+        _record_failure(job, as_client_error(error).message, plan.storage)
+        return
+
+    if is_done:
+        _record_success(job)
+        return
+    if job.due_since is None:
+        job.due_since = time.monotonic()
+    job.is_urgent = bool(found) and now >= found[-1].time + 2 * plan.every + RETRY
+
+
+def _choose_job(idle: Sequence[_Job], running: Collection[_Job]) -> _Job | None:
+    """Return the job that may begin now, if any. Guests take turns, so that a frequent backup starves no other."""
+    now = time.monotonic()
+    if len(running) >= _MAX_RUNNING or any(now < job.started + _LONG for job in running):
+        return None
+    ready = [job for job in idle if job.due_since is not None and now >= job.not_before]
+    return min(ready, key=lambda job: job.started, default=None)
+
+
+async def _run_job(host: Host, job: _Job) -> None:
+    """Make a guest's scheduled backup, remove its expired ones, and record the outcome in `job`."""
+    plan = parse_plan(job.text)
+    job.not_before = time.monotonic() + INTERVAL
+    try:
+        storage = (await host.read_storages()).find(plan.storage)
+        prune = partial(_prune, Archive(host.volumes, storage), job.vmid, plan)
+        async with host.occupy(job.vmid, "it is being backed up", rank=Rank.BACKGROUND) as activity:
+            await _back_up(host, activity, plan.storage, True)
+            await host.storage_work.step(storage, activity, "removing old backups", prune)
+    except (ClientError, OSError) as error:
+        if job.is_urgent or not isinstance(error, Busy | Aborted | NoQuorum | NoDaemon):
+            _record_failure(job, as_client_error(error).message, plan.storage)
+        else:
+            job.not_before = time.monotonic() + INTERVAL
+    else:
+        _record_success(job)
+
+
+def _record_success(job: _Job) -> None:
+    job.due_since = None
+    job.failure = None
+    job.not_before = min(job.not_before, job.started + INTERVAL)
+
+
+def _record_failure(job: _Job, reason: str, arguments: str) -> None:
+    """Postpone the next attempt, and set the problem for `status`. arguments: those of the command that fixes it."""
+    text = f"VM {job.vmid} was not backed up: {reason}"
+    command = f"clusterctl guest backup {job.vmid} {arguments}"
+    job.failure = Trouble("error", text, command, code="guest_backup_failed", guest=job.vmid)
+    job.not_before = time.monotonic() + RETRY
+
+
+def _find_delay(job: _Job, *, is_running: bool) -> Trouble | None:
+    """Return a warning if a backup has been due for too long."""
+    if job.due_since is None:
+        return None
+    plan = parse_plan(job.text)
+    allowed = max(RETRY, min(plan.every, _MAX_DELAY))
+    if time.monotonic() < job.due_since + allowed:
+        return None
+
+    text = f"the backup of VM {job.vmid} has been due for more than {format_age(allowed)}"
+    if is_running:
+        text += ", and is still running"
+        command = f"clusterctl guest status {job.vmid}"
+    else:
+        text += ", and is waiting for other operations"
+        command = f"clusterctl guest backup {job.vmid} {plan.storage}"
+    return Trouble("warning", text, command, code="guest_backup_late", guest=job.vmid)
 
 
 def _prune(archive: Archive, vmid: int, plan: BackupPlan) -> None:

@@ -21,6 +21,7 @@ _HARMLESS = re.compile(
 """The keys that affect only the VM itself. A restore shows all others."""
 _SUMMARIZED = ("name", "memory", "sockets", "cores", "vcpus")
 _MAX_VALUE = 120  # characters
+_MAX_UNSEEN = 8192  # characters; a longer value is mentioned even if its key is harmless
 
 
 class Review(NamedTuple):
@@ -41,7 +42,7 @@ def review_keys(vmid: int, restored: Mapping[str, str]) -> Review:
 
     The VM loses `onboot`, so it first runs when an administrator starts it, who has then seen its settings.
     """
-    keys = {key: _replace_controls(value) for key, value in restored.items() if key != "onboot"}
+    keys = {key: replace_controls(value) for key, value in restored.items() if key != "onboot"}
     warnings = []
     if is_set(restored, "onboot"):
         command = f"clusterctl guest set {vmid} onboot=1"
@@ -51,6 +52,8 @@ def review_keys(vmid: int, restored: Mapping[str, str]) -> Review:
     cpus = machine.sockets * machine.cores
     shown = [f"name: {machine.name}; memory: {machine.memory} MiB; vCPUs: {cpus}"]
     for key, value in sorted(keys.items()):
+        if len(value) > _MAX_UNSEEN:
+            warnings.append(f"{key} is unusually long: {len(value)} characters")
         if key in _SUMMARIZED or _HARMLESS.fullmatch(key):
             continue
         description = _describe(machine, key, value)
@@ -59,9 +62,9 @@ def review_keys(vmid: int, restored: Mapping[str, str]) -> Review:
     return Review(keys, shown, warnings)
 
 
-def _replace_controls(value: str) -> str:
-    """Replace the control characters that a terminal would interpret when it shows the VM's file. Tabs stay."""
-    return re.sub(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]", "?", value)
+def replace_controls(value: str) -> str:
+    """Replace the characters that control a terminal or the direction of text. Tabs stay."""
+    return re.sub(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]", "?", value)
 
 
 def _describe(machine: Machine, key: str, value: str) -> str:

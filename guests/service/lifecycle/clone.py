@@ -12,7 +12,7 @@ from guests.config.storage import Volume
 from guests.service.activity import Answer, Caller
 from guests.service.host import Host
 from guests.service.storage import volume_transaction
-from guests.service.storage.disk_copy import copy_volumes, current_keys, measure
+from guests.service.storage.disk_copy import copy_volumes, current_keys, list_unwritten, measure
 
 
 async def clone(
@@ -59,7 +59,7 @@ async def clone(
 
             to_copy = {key: source for key, source in sources.items() if key not in linked}
             targets = {key: volumes[key] for key in to_copy}
-            await copy_volumes(host, activity, to_copy, targets, instance)
+            await copy_volumes(host, activity, to_copy, targets, instance, list_unwritten(guest, disks))
 
             clone_keys = editing.derive_keys(keys, new, volumes, transaction.mac_prefix)
             await transaction.commit(format_keys(clone_keys), hide_password=True)

@@ -331,7 +331,9 @@ async def _create_volume(transaction: VolumeTransaction, key: str, value: str, f
         content_size = file_size or 0
         if "import-from" in properties and file_size is None:
             source_volume = await _find_source(transaction, properties["import-from"])
-            examine = partial(image_import.examine_volume, host.paths, source_volume, f"{activity.vmid}-from", opened)
+            locks = await _may_be_written(host, source_volume)
+            helper = f"{activity.vmid}-from"
+            examine = partial(image_import.examine_volume, host.paths, source_volume, helper, opened, locks=locks)
             source = await activity.run("reading the image", examine)
             content_size = source.size
 
@@ -373,6 +375,14 @@ async def _write_initial_state(host: Host, disk: Disk, volume: Volume, size: int
     else:
         content = bytes(size)
     await asyncio.to_thread(host.volumes.overwrite, volume, content)
+
+
+async def _may_be_written(host: Host, volume: Volume) -> bool:
+    """Return True unless a volume belongs to a template or, like an ISO image, to no VM."""
+    if not volume.owner:
+        return False
+    owner = await tree.find_guest(host.cluster, volume.owner)
+    return owner is None or not is_set(owner.keys, "template")
 
 
 async def _find_source(transaction: VolumeTransaction, name: str) -> Volume:

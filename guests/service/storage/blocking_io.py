@@ -41,20 +41,22 @@ class StorageWork:
         return await self.run(storage, activity, text, lambda _: work())
 
     async def run(
-        self, storage: Storage, activity: Activity | None, text: str, work: Callable[[Callable[[], None]], _T]
+        self, storage: Storage, activity: Activity | None, text: str, work: Callable[[Callable[[str], None]], _T]
     ) -> _T:
         """Run a step of an operation in a thread, and return its result. Raises Unavailable if the storage hangs.
 
         text: what to report as the operation's progress.
-        work: is passed a function that it must call regularly, as a sign of life. That function raises an error if
-              the work has been abandoned or the operation has been aborted.
+        work: is passed a function that it must call regularly, as a sign of life, with a text that says how far it
+              is. That function raises an error if the work has been abandoned or the operation has been aborted.
         """
         hint = f"check {storage.location} and its server"
         not_responding = Unavailable(f"storage {storage.name} is not responding", hint)
         alive_at = time.monotonic()
+        progress = text
 
-        def report_alive() -> None:
-            nonlocal alive_at
+        def report_alive(state: str) -> None:
+            nonlocal alive_at, progress
+            progress = f"{text}: {state}"
             alive_at = time.monotonic()
             if thread in self._abandoned:
                 raise not_responding
@@ -76,7 +78,7 @@ class StorageWork:
                 thread.add_done_callback(self._forget)
                 raise not_responding
             if activity:
-                await activity.progress(text)
+                await activity.progress(progress)
 
     def _forget(self, thread: asyncio.Future[Any]) -> None:
         """Forget an abandoned thread that has returned at last."""

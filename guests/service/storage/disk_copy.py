@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import AsyncIterator, Collection, Iterator, Mapping
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, closing, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -18,9 +18,9 @@ from functools import partial
 from clusterd.client import ClientError, Failed
 from clusterd.control import sockets
 from guests.cluster.tree import Guest
-from guests.config.devices import VOLUME_KEY
+from guests.config.devices import VOLUME_KEY, Disk
 from guests.config.editing import volume_of
-from guests.config.guest_file import read_keys
+from guests.config.guest_file import is_set, read_keys
 from guests.config.machine import parse_machine
 from guests.config.storage import Volume
 from guests.qemu import quiescing
@@ -88,13 +88,25 @@ async def measure(host: Host, volume: Volume) -> int:
     return await asyncio.to_thread(read)
 
 
+def list_unwritten(guest: Guest, disks: Iterable[Disk]) -> list[str]:
+    """Return the keys of the disks that a guest never writes, and that the QEMUs of other VMs may have open."""
+    is_template = is_set(guest.keys, "template")
+    return [disk.key for disk in disks if is_template or disk.read_only]
+
+
 async def copy_volumes(
-    host: Host, activity: Activity, sources: Mapping[str, Volume], targets: Mapping[str, Volume], guest: Instance | None
+    host: Host,
+    activity: Activity,
+    sources: Mapping[str, Volume],
+    targets: Mapping[str, Volume],
+    guest: Instance | None,
+    unlocked: Collection[str] = (),
 ) -> bool:
     """Copy volumes to new ones that are at least as large. Return False if the copy is only crash-consistent.
 
     sources, targets: disk key -> volume.
     guest:            the QEMU that is using the sources, or None if the VM is off.
+    unlocked:         the keys from `list_unwritten`. File locks keep all other sources from changing during the copy.
 
     Raises ClientError and OSError.
     """
@@ -106,7 +118,8 @@ async def copy_volumes(
     limited = {key: replace(target, window=sizes[key]) for key, target in targets.items()}
     target_openers = {key: partial(host.volumes.open, target, direct=False) for key, target in limited.items()}
     source_openers = {
-        key: partial(host.volumes.open, source, direct=False, read_only=True) for key, source in sources.items()
+        key: partial(host.volumes.open, source, direct=False, read_only=True, locks=key not in unlocked)
+        for key, source in sources.items()
     }
     spaces = {target.storage.name: space_of(host.volumes, target) for target in targets.values()}
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from itertools import count
 
@@ -38,6 +38,7 @@ class VolumeTransaction:
 
     guest:      the guest's configuration file before the change.
     mac_prefix: the first bytes of new MAC addresses.
+    held:       pins the new files until the transaction ends; see `Volumes.create`.
     created:    the volumes that this transaction has created, or has begun to create.
     """
 
@@ -46,6 +47,7 @@ class VolumeTransaction:
     guest: Guest
     storages: Storages
     mac_prefix: bytes
+    held: ExitStack
     created: list[Volume] = field(default_factory=list)
 
     async def create(self, storage: str, size: int, image_format: str, base: Volume | None = None) -> Volume:
@@ -67,8 +69,7 @@ class VolumeTransaction:
         await asyncio.to_thread(remove_record, host.paths.record(vmid, "unchanged"))
 
         async with lock_storage(host, volume):
-            await asyncio.to_thread(host.volumes.create, volume, size, base)
-        return volume
+            return await asyncio.to_thread(host.volumes.create, volume, size, base, self.held)
 
     async def _choose_volume(self, storage: str, image_format: str) -> Volume:
         """Return a volume with an unused name. Raises Conflict if a new guest finds a volume of an earlier guest."""
@@ -116,7 +117,8 @@ async def changing(host: Host, activity: Activity, guest: Guest) -> AsyncIterato
         datacenter = await tree.read_file(host.cluster, DATACENTER)
         mac_prefix = read_mac_prefix(datacenter.text)
         storages = await host.read_storages()
-        yield VolumeTransaction(host, activity, guest, storages, mac_prefix)
+        with ExitStack() as held:
+            yield VolumeTransaction(host, activity, guest, storages, mac_prefix, held)
     finally:
         with suppress(ClientError, OSError):  # the supervisor tries again
             await settle(host, guest.vmid)

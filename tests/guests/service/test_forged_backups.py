@@ -53,6 +53,11 @@ def test_a_restored_file_has_no_control_sequences(rack: Rack) -> None:
     assert read_keys(rack.file(102).text) == {"description": "one\ttwo?[2K?"}
 
 
+def test_a_restore_mentions_a_huge_value_and_keeps_the_direction_of_text(rack: Rack) -> None:
+    told = restore(rack, f"meta: {'a' * 20000}", "tags: a\u202eb")
+    assert "meta is unusually long" in told and "tags: a?b" in told
+
+
 def test_a_decoy_does_not_hide_the_mac_address_of_another_vm(rack: Rack) -> None:
     rack.put(guest_path("n1", 100), f"net0: virtio={MAC},bridge=vmbr0\n")
     restore(rack, f"net0: rate=02:00:00:00:00:00,virtio={MAC},bridge=vmbr0")
