@@ -24,6 +24,7 @@ _FOLDERS = (
     f"{paths.FIREWALL_FOLDER}/",
     f"{paths.WEB_FOLDER}/",
     f"{paths.STORAGE_SECRETS}/",
+    f"{paths.GUEST_PASSWORDS}/",
     f"{paths.JOIN_TOKENS}/",
     f"{paths.JOINING_FOLDER}/",
     f"{paths.LEAVING_FOLDER}/",
