@@ -49,9 +49,10 @@ class WebUser:
 class WebUsers(Protocol):
     """Identifies the users of the web interface. Implemented in clusterd/server/admission/login.py."""
 
-    def identify(self, credential: str) -> WebUser | None:
+    def identify(self, credential: str, any_age: bool = False) -> WebUser | None:
         """Return the user with this session ticket or API token, or None if it is not valid or no longer valid.
 
+        any_age: True to accept a ticket whose only fault is its age.
         Raises ClusterError if this cannot be checked now.
         """
         ...

@@ -31,6 +31,7 @@ _OVERVIEW = (
     ("lock ...", "Run commands under cluster-wide locks"),
     ("guest ...", "Run and migrate virtual machines (VMs)"),
     ("ha ...", "Restart guests when their node fails (high availability)"),
+    ("task ...", "Show what the web interface and the HTTP API have started"),
     ("user, api-token ...", "Manage access to the web interface and the HTTP API"),
     ("lab ...", "Try a cluster on this host, without root"),
     ("version", "Print the version"),

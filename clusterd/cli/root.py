@@ -143,6 +143,10 @@ COMMANDS: dict[str, str | Group] = {
         "Share status values with all nodes.",
         {"get": ".cluster.status_values:get", "set": ".cluster.status_values:set_"},
     ),
+    "task": Group(
+        "Show the tasks of the web interface and the API.",
+        {"list": ".cluster.tasks:list_", "show": ".cluster.tasks:show"},
+    ),
     "user": Group(
         "Manage the users of the web interface.",
         {

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from clusterd.control.responses import files as file_types
     from clusterd.control.responses import recovery as recovery_types
     from clusterd.control.responses import status as responses
+    from clusterd.control.responses import tasks as task_responses
     from clusterd.control.responses.programs import Programs
     from clusterd.control.responses.shutdown import ShutdownState
 
@@ -466,6 +467,19 @@ class AsyncClient(AsyncCalls):
         """
         arguments = {"ticket": ticket, "address": address} if address else {"ticket": ticket}
         return cast("cluster.LoggedOut", await self._query("web_logout", arguments))
+
+    async def tasks(self, limit: int = 50, guest: int | None = None) -> task_responses.Tasks:
+        """Return the recent tasks of all nodes, newest first. guest: include only the tasks of this guest."""
+        return cast("task_responses.Tasks", await self._query("task_list", {"limit": limit, "guest": guest}))
+
+    async def task(self, ident: str, wait: float = 0.0) -> task_responses.TaskDetails:
+        """Return a task of the web interface or the API. wait: seconds to wait for its end, at most 60."""
+        answer = await self._query("task_get", {"id": ident, "wait": wait}, self.timeout + wait)
+        return cast("task_responses.TaskDetails", answer)
+
+    async def report_task(self, report: Mapping[str, Any]) -> task_responses.TaskStored:
+        """Store the state of one of the web service's tasks. See ReportTask in clusterd/control/requests/tasks.py."""
+        return cast("task_responses.TaskStored", await self._query("task_report", report))
 
     async def create_web_link(self) -> cluster.WebLink:
         """Return the secret of a one-time link, with which one browser can log in on this node as administrator."""

@@ -81,3 +81,6 @@ STOP_RANK_KEY = "clusterd-stop-rank"
 """The status value with the highest rank of a node's running guests, as a u32. A shutdown stops high ranks first."""
 MAX_STOP_RANK = 0xFFFF_FFFE
 """The rank of the guests that start last and stop first."""
+
+TASK_CLIENT = "task"
+"""The client name with which the web service's worker connects (clusterd/server/connections/session.py)."""

@@ -17,6 +17,7 @@ from clusterd.control.log_kinds import kind_of
 from clusterd.control.requests.joining import JoiningHost
 from clusterd.server.handlers.pending_changes import NO_TRIAL
 from clusterd.server.handlers.record import Record
+from clusterd.server.handlers.tasks import TaskTable
 from tests.clusterd.fake_files import FakeFiles
 from tests.clusterd.fake_network import FakeNetwork
 from transport.config import DEFAULT_TOKEN
@@ -186,12 +187,16 @@ class FakeBackend(FakeFiles):
         self.login = FakeLogin()
         self.shutdown = FakeShutdown()
         self.arbiter_check = FakeArbiterCheck()
+        self.forget_tasks()
         self.admin = self.files = self.local = self.views = self.processes = self.group_senders = self.local_leases = (
             self
         )
         self.config = CONFIG
         self.groups: dict[bytes, dict[int, Callable[[Any], None]]] = {}
         self.gone: list[tuple[bytes, int, Reason]] = []  # who left which group, and how
+
+    def forget_tasks(self) -> None:
+        self.tasks = TaskTable(Authority(), lambda: self.nodes()["nodes"], lambda _: b"", lambda _: None)
 
     # looking
 

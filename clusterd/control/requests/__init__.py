@@ -4,7 +4,7 @@ A request class declares the operation's name, permission, result, timeout, HTTP
 clusterd/server/handlers/operations.py names its handler. docs/internals/wire-protocol.md lists the operations.
 """
 
-from clusterd.control.requests import cluster, files, groups, joining, logins, network, node, values
+from clusterd.control.requests import cluster, files, groups, joining, logins, network, node, tasks, values
 from clusterd.control.requests.base import DECLARED as OPERATIONS
 
-__all__ = ["OPERATIONS", "cluster", "files", "groups", "joining", "logins", "network", "node", "values"]
+__all__ = ["OPERATIONS", "cluster", "files", "groups", "joining", "logins", "network", "node", "tasks", "values"]

@@ -61,15 +61,15 @@ class Login:
 
     # -- every request ---------------------------------------------------------------------------------------
 
-    def identify(self, credential: str) -> WebUser | None:
-        user = self._find_user(credential)
+    def identify(self, credential: str, any_age: bool = False) -> WebUser | None:
+        user = self._find_user(credential, any_age)
         if user is None:
             self._require_tree()
         return user
 
-    def _find_user(self, credential: str) -> WebUser | None:
+    def _find_user(self, credential: str, any_age: bool = False) -> WebUser | None:
         if (ticket := Ticket.parse(credential)) is not None:
-            return self._user_of(ticket)
+            return self._user_of(ticket, any_age)
         name, colon, secret = credential.partition(":")
         if not colon or not web_users.is_name(name):
             return None
@@ -87,14 +87,15 @@ class Login:
         """Encode the time of each API token's last use on this node, for the status value TOKEN_USES."""
         return json.dumps(self._token_uses.copy()).encode()
 
-    def _user_of(self, ticket: Ticket) -> WebUser | None:
+    def _user_of(self, ticket: Ticket, any_age: bool = False) -> WebUser | None:
         if not web_users.is_name(ticket.user):
             return None
         file = self._read_user(ticket.user)
         role = web_users.user_role(ticket.user, file)
         now = self._wall()
         is_finishing = now - ticket.issued < FINISH_WITHIN and ticket.is_valid(self._keys.finishing, file, now)
-        if role is None or not (is_finishing or ticket.is_valid(self._keys.current(), file, now)):
+        is_valid = ticket.is_valid(self._keys.current(), file, ticket.issued if any_age else now)
+        if role is None or not (is_finishing or is_valid):
             return None
         if file and self._was_rewritten(ticket, now):
             return None

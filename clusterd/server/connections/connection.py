@@ -21,7 +21,7 @@ from pydantic import ValidationError
 from cfs.tree.permissions import may_read_history
 from clusterd.auth.credentials import CHECK_INTERVAL, Peer, peer_of
 from clusterd.control import errors, frames
-from clusterd.control.codes import PROTOCOL
+from clusterd.control.codes import PROTOCOL, TASK_CLIENT
 from clusterd.control.requests.base import Request
 from clusterd.control.requests.groups import Lease
 from clusterd.control.responses.status import SocketCounts
@@ -85,6 +85,7 @@ class Connection(asyncio.Protocol):
         self._greeted = False
         self.is_mount = False
         """True if the client is a clusterd-mount that root has started."""
+        self._is_task = False
         self._session: Session | None = None  # of the user for whom the process acts
         self._session_checks: Repeater | None = None
         self._leased = False  # used for a lease: a command that runs as another user may have inherited the socket
@@ -307,6 +308,7 @@ class Connection(asyncio.Protocol):
         if not self._greeted and isinstance(version := message.get("hello"), int):
             self.peer = self.caller = self._server.authority.with_origin(self.peer, message.get("origin"))
             self.is_mount = message.get("client") == "mount" and self.peer.uid == 0
+            self._is_task = message.get("client") == TASK_CLIENT
             self._greet(version, message.get("credential"))
         elif self._greeted and self._is_fresh(ident) and isinstance(name, str) and isinstance(arguments, dict):
             self._request(ident, name, arguments)
@@ -346,7 +348,7 @@ class Connection(asyncio.Protocol):
         if not self._server.authority.may_forward(self.peer):  # other users could guess without a limit or a record
             return errors.make("DENIED", *_NOT_FORWARDED, self._node.node_id)
         if self._server.users is not None and isinstance(credential, str):
-            self._session = Session(self._server.users, credential)
+            self._session = Session(self._server.users, credential, self._is_task)
             self._session_checks = Repeater(self._server.loop)
             self._session_checks.every(CHECK_INTERVAL, self._watch_session, first=0)
         return self._check_user()

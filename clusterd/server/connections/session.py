@@ -12,10 +12,15 @@ from transport.errors import ClusterError
 
 
 class Session:
-    """The credential of one connection."""
+    """The credential of one connection.
 
-    def __init__(self, users: WebUsers, credential: str) -> None:
+    is_task: True for the connection of a task, which may copy disks for longer than a ticket is valid. Its ticket must
+             be valid at first. After that, everything that ends a session still counts, except for the ticket's age.
+    """
+
+    def __init__(self, users: WebUsers, credential: str, is_task: bool = False) -> None:
         self._users = users
+        self._is_task = is_task
         self._credential = credential
         self._extended = ""
         self._user: WebUser | None = None
@@ -26,7 +31,10 @@ class Session:
         Return None if the credential is invalid or the user's role has changed.
         Raises ClusterError if the credential cannot be checked.
         """
-        user = self._users.identify(self._credential)
+        if self._is_task and self._user is not None:
+            user = self._users.identify(self._credential, any_age=True)
+        else:
+            user = self._users.identify(self._credential)
         if user is None and self._extended:
             user = self._users.identify(self._extended)
         self._user = self._user or user

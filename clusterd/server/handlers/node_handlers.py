@@ -74,6 +74,8 @@ from clusterd.server.handlers.record import Record
 from clusterd.server.handlers.shutdown import ClusterShutdown
 from clusterd.server.handlers.status import NodeViews
 from clusterd.server.handlers.store_waits import Reopening
+from clusterd.server.handlers.tasks import KEY as TASKS_KEY
+from clusterd.server.handlers.tasks import TaskTable
 from clusterd.server.handlers.tree_history import TreeHistory
 from clusterd.state.damage import ENDED_SESSIONS, KNOWN_ADDRESSES, USED_CODES
 from transport.errors import NoQuorum, OutcomeUnknown, Refused
@@ -109,6 +111,12 @@ class NodeHandlers:
         self.local_leases = LocalLeases(context, self.files.run)
         self.admin = Administration(context, self.local.write_log)
         self.shutdown = ClusterShutdown(context)
+        self.tasks = TaskTable(
+            host.authority,
+            lambda: views.nodes()["nodes"],
+            lambda name: self.local.value(TASKS_KEY, name)["data"],
+            self._publish_tasks,
+        )
         self.record = Record(
             self.local.write_log, host.log, host.authority, self._exists, time.monotonic, loop.call_later
         )
@@ -235,6 +243,8 @@ class NodeHandlers:
         self._measuring.on_value_changed(event)
         self.arbiter_check.on_value_changed(event)
         self.login.on_value_changed(event)
+        if event.key == TASKS_KEY:
+            self.tasks.on_change()
 
     def on_outcome(self, outcome: Outcome) -> None:
         self.files.proposals.on_outcome(outcome)
@@ -302,6 +312,10 @@ class NodeHandlers:
     def watch_log(self, push: Callable[[LogEntry], None]) -> Cancel:
         """Call `push` with each new cluster log entry."""
         return _subscribe(self.local.watchers, push)
+
+    def _publish_tasks(self, data: bytes) -> None:
+        with contextlib.suppress(Refused):  # this node is leaving
+            self.local.publish(TASKS_KEY, data)
 
     def _history(self) -> str:
         return f"{self._life}.{self.tree_number}"

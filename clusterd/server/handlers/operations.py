@@ -235,6 +235,10 @@ _TABLE: Final = (
     _answer(ask.logins.LogOut, lambda n, r: n.login.log_out(r.ticket)),
     _answer(ask.logins.ChangeTotp, lambda n, r: n.login.change_totp(r)),
     _answer(ask.logins.CreateLoginLink, lambda n, r: n.login.create_link()),
+    # Tasks of the web interface and the API
+    _answer(ask.tasks.ListTasks, lambda n, r: n.tasks.list_tasks(r.limit, r.guest)),
+    _answer_to(ask.tasks.GetTask, lambda n, r, c: n.tasks.get(r.id, r.wait, c.caller)),
+    _answer_to(ask.tasks.ReportTask, lambda n, r, c: n.tasks.store(r, c)),
     # Networks
     _answer(ask.network.ListPorts, _ports),
     _answer(ask.network.ProbeMembers, _probe_members),

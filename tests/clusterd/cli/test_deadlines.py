@@ -47,6 +47,7 @@ OTHERS = """
     fs edit file; fs ls; fs stat file; fs rm file; fs mkdir d; fs mv file b; fs apply parts;
     fs watch; fs log; fs diff file; fs restore file --revision 1; fs outcome 00000000000000000000000000000000;
     fs discarded; log; log --follow; lock run a -- true; lock ctdb a; lock list; lock release a; value get a;
+    task list; task show 1-aaaaaaaaaaaa;
     value set a b; user list; user password anna --password-file in; user remove anna;
     user enable-totp anna; user reset-totp anna;
     user add anna --password-file in; api-token list; api-token remove a; guest list; guest status 100;

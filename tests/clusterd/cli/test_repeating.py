@@ -86,7 +86,7 @@ QUERIES = {
     *("status", "quorum", "wait-quorum", "nodes", "link list", "events", "link check", "doctor", "explain quorum"),
     *("explain failover", "join-info", "value get", "completion", "update status", "qdevice status", "qnetd status"),
     *("user list", "api-token list", "compat status", "certificate show", "storage list"),
-    *("help", "version", "config show", "config get", "ha status"),
+    *("help", "version", "config show", "config get", "ha status", "task list", "task show"),
 }
 DEVICE = ("qdevice setup", "qdevice remove")
 """Commands that need an arbiter: see tests/clusterd/cli/arbiter/test_setup.py."""

@@ -17,6 +17,7 @@ from clusterd.paths import ADMIN_SALT, JOIN_PASSWORD
 from clusterd.server.admission.ended_sessions import EndedSessions
 from clusterd.server.admission.login import LINK_LIFETIME, MAX_TOKEN_USES, Login
 from clusterd.server.admission.password_check import NotAdmitted
+from clusterd.server.connections.session import Session
 from tests.clusterd.server.admission.test_admission import NOW, World
 from transport.errors import Refused
 
@@ -123,6 +124,22 @@ async def test_a_renewed_ticket_lasts_longer(world: LoginWorld):
     assert world.login.identify(renewed) is not None
     with pytest.raises(NotAdmitted, match="log in again"):
         world.login.renew(ticket)
+
+
+async def test_a_task_outlives_its_ticket_but_not_a_logout(world: LoginWorld):
+    ticket = (await world.login.log_in("10.0.0.9", "admin", PASSWORD))["ticket"]
+    task = Session(world.login, ticket, is_task=True)
+    page = Session(world.login, ticket)
+    assert task.identify() and page.identify()
+
+    world.now += LIFETIME - 1
+    renewed = world.login.renew(ticket)["ticket"]
+    world.now += 2
+    assert (task.has_ended(), page.has_ended()) == (False, True)
+    assert Session(world.login, ticket, is_task=True).identify() is None  # it has waited too long in the queue
+
+    world.login.log_out(renewed)
+    assert task.has_ended()
 
 
 async def test_a_link_logs_in_one_browser_for_ten_minutes(world: LoginWorld):

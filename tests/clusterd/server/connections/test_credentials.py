@@ -17,6 +17,7 @@ import pytest
 from cfs.tree.permissions import is_private
 from clusterd.auth.credentials import Authority, Peer, WebUser, peer_of
 from clusterd.client import Client, ClientError, Denied, Failed
+from clusterd.control.codes import TASK_CLIENT
 from clusterd.control.requests.files import Part
 from clusterd.server.handlers.operations import OPERATIONS
 from tests.clusterd.conftest import ServedNode
@@ -32,9 +33,10 @@ class Users:
 
     def __init__(self) -> None:
         self.known = {"t1": WebUser("anna", "viewer"), "t2": WebUser("admin", "admin")}
+        self.expired: set[str] = set()
 
-    def identify(self, credential: str) -> WebUser | None:
-        return self.known.get(credential)
+    def identify(self, credential: str, any_age: bool = False) -> WebUser | None:
+        return None if credential in self.expired and not any_age else self.known.get(credential)
 
     def extend(self, credential: str) -> str:
         return f"{credential} extended"
@@ -54,6 +56,17 @@ def test_a_connection_for_a_web_user_has_only_that_users_permissions(serve: Call
             viewer._query("web_link")
         with pytest.raises(Denied, match="only root"):
             viewer.cat("priv/a")
+
+
+def test_only_the_connection_of_a_task_outlives_its_ticket(serve: Callable[..., ServedNode]):
+    users = Users()
+    served = serve(users=users)
+    with Client(served.path, credential="t2") as page, Client(served.path, name=TASK_CLIENT, credential="t2") as task:
+        assert page.status() and task.status()
+        users.expired.add("t2")
+        assert task.status()
+        with pytest.raises(Denied):
+            page.status()
 
 
 def test_a_removed_user_is_refused_at_once(serve: Callable[..., ServedNode]):
