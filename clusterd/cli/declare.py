@@ -20,6 +20,10 @@ from clusterd.host import extensions
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
+    from clusterd.cli.offer import Offer
+    from clusterd.cli.terminal import Terminal
+    from clusterd.client import AsyncClient
+
 Function = Callable[..., Any]
 
 
@@ -90,10 +94,12 @@ class Command(click.Command):
     global option then works only before the command's name.
 
     words: the command as typed, such as `fs put`. The command's group sets this attribute.
+    offer: set if the web interface and the API may run the command (offer.py).
     """
 
     allow_extra_args = True  # parse.py reports them
     words = ""
+    offer: Offer | None = None
 
     @property
     def arguments(self) -> list[Argument]:
@@ -121,6 +127,10 @@ class Command(click.Command):
     def invoke(self, ctx: click.Context) -> Any:
         assert self.callback
         return self.callback(ctx.obj, **ctx.params)
+
+    async def run_async(self, ui: Terminal, cluster: AsyncClient, values: Mapping[str, Any]) -> None:
+        """Run the command in the current event loop. Its function must have a coroutine function of this name too."""
+        await self.callback.run_async(ui, cluster, values)  # type: ignore[union-attr]
 
 
 class Group(Command, click.Group):

@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from clusterd.cli.values import LOCAL_FILE, SECONDS, Value
+from clusterd.cli.values import LOCAL_FILE, SECONDS, SECRET_FILE, Value
 
 dry_run = click.option("--dry-run", is_flag=True, help="only show what would be done")
 """dry_run: bool"""
@@ -33,7 +33,7 @@ operation_id = click.option(
 def secret_file(name: str, what: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return a decorator that adds the option `--NAME-file FILE`. It sets the parameter `NAME_file: str | None`."""
     text = f"read {what} from FILE (`-` for stdin)"
-    return click.option(f"--{name}-file", metavar="FILE", type=LOCAL_FILE, help=text)
+    return click.option(f"--{name}-file", metavar="FILE", type=SECRET_FILE, help=text)
 
 
 def links(function: Callable[..., Any]) -> Callable[..., Any]:

@@ -11,6 +11,15 @@ from clusterd.client import Failed, UsageError
 MAX_PASSWORD = 128  # characters
 
 
+class NotConfirmed(UsageError):  # noqa: N818  its text is printed for the user
+    """A command needs a confirmation, and has no terminal on which to ask. option: the one that would give it."""
+
+    def __init__(self, question: str, option: str) -> None:
+        super().__init__(f"{question} Cannot ask without a terminal; nothing was changed", f"add {option} to confirm")
+        self.question = question
+        self.option = option
+
+
 def read_secret(path: str) -> str:
     """Return the first line of a file, or of standard input if `path` is `-`.
 
@@ -93,13 +102,12 @@ def confirm(question: str, yes: bool, option: str = "--yes", accept: Callable[[s
     yes:    the user has already confirmed on the command line.
     option: the command-line option that confirms; the hint mentions it.
     accept: returns True for answers that confirm; by default, only for `y` and `yes`.
-    Raises Failed if the user does not confirm, and UsageError if there is no terminal.
+    Raises Failed if the user does not confirm, and NotConfirmed if there is no terminal.
     """
     if yes:
         return
     if not is_interactive():
-        asked = question.removesuffix(" (yes/no)")
-        raise UsageError(f"{asked} Cannot ask without a terminal; nothing was changed", f"add {option} to confirm")
+        raise NotConfirmed(question.removesuffix(" (yes/no)"), option)
     answer = ask(question)
     if not (accept(answer) if accept else answer.lower() in ("y", "yes")):
         raise Failed("not confirmed; nothing was changed")

@@ -6,11 +6,12 @@ import gc
 import json
 import os
 import signal
-from collections.abc import Mapping
+import sys
+from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from clusterd.cli.output import styled, write
+from clusterd.cli.output import print_error, styled, write
 from clusterd.client import ClientError, NoDaemon, UsageError
 from clusterd.config.defaults import STATE_DIRECTORY
 from clusterd.control.codes import DEFAULT_SOCKET
@@ -21,7 +22,11 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
     from clusterd.admin.processes.stopped_node import StoppedNode
-    from clusterd.client import Client
+    from clusterd.client import AsyncClient, Client
+
+_PROGRESS_EVERY = 5
+"""Show only every fifth line of progress where a line cannot replace the previous one, as in a file."""
+_CLEAR_LINE = "\r\x1b[2K"
 
 
 class Terminal:
@@ -32,7 +37,15 @@ class Terminal:
 
     socket_path, lab, node, json: the global options --socket, --lab, --node and --json.
     done, warnings:               the sentences reported so far, for the output of --json.
+
+    is_remote:               True if the command runs for a page or the API (offer.py). It must then open no file that
+                             a value names.
+    client_name, credential: with which the command's clients connect. The credential is that of a web user, or "".
     """
+
+    is_remote = False
+    client_name = "clusterctl"
+    credential = ""
 
     def __init__(
         self, socket_path: str | None = None, lab: str | None = None, node: str | None = None, json: bool = False
@@ -44,6 +57,7 @@ class Terminal:
         self.done: list[str] = []
         self.warnings: list[str] = []
         self._streaming = False
+        self._progress_lines = 0  # since the last other line
 
     @property
     def lab_name(self) -> str:
@@ -102,7 +116,14 @@ class Terminal:
         from clusterd.auth.audit import find_origin
         from clusterd.client import Client
 
-        return Client(self.socket(), name="clusterctl", origin=find_origin())
+        return Client(self.socket(), name=self.client_name, credential=self.credential, origin=find_origin())
+
+    def async_client(self) -> AsyncClient:
+        """Return a client for the daemon that works in an event loop."""
+        from clusterd.auth.audit import find_origin
+        from clusterd.client import AsyncClient
+
+        return AsyncClient(self.socket(), name=self.client_name, credential=self.credential, origin=find_origin())
 
     def daemon_rights(self) -> AbstractContextManager[None]:
         """Access files with the rights of the daemon's user inside the `with` block (clusterd/host/owner.py)."""
@@ -144,11 +165,39 @@ class Terminal:
         self.write(json.dumps(answer) + "\n")
 
     def print_answer(self, answer: Mapping[str, Any], human: Any) -> None:
-        """Print the answer as JSON if --json was given, else the text or rich renderable that `human()` returns."""
+        """Print the answer as JSON if --json was given, else the text or rich renderable that `human()` returns.
+
+        If that is None, print nothing.
+        """
         if self.json:
             self.print_json(answer)
-        else:
-            self.print(human())
+        elif (output := human()) is not None:
+            self.print(output)
+
+    def print_diff(self, lines: Iterable[str]) -> None:
+        """Print the lines of a diff in color, unless --json was given."""
+        styles = {"+": "32", "-": "31"}
+        self.print_note("\n".join(styled(printable(line), styles.get(line[:1], "2")) for line in lines))
+
+    def print_progress(self, text: str) -> None:
+        """Show what a long step is doing, unless --json was given. On a terminal, each text replaces the last one."""
+        if self.json:
+            return
+        if sys.stdout.isatty():
+            self.write(f"{_CLEAR_LINE}    {printable(text)[:74]}")
+        elif self._progress_lines % _PROGRESS_EVERY == 0:
+            self.write(f"    {printable(text)}\n")
+        self._progress_lines += 1
+
+    def end_progress(self) -> None:
+        """Erase the text of `print_progress`, so that other lines can follow."""
+        if self._progress_lines and sys.stdout.isatty():
+            self.write(_CLEAR_LINE)
+        self._progress_lines = 0
+
+    def print_failure(self, text: str) -> None:
+        """Print why a command that has an answer is nevertheless going to exit with 1."""
+        print_error(text)
 
     def print(self, output: RenderableType) -> None:
         """Print text unchanged, and render anything else with rich."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -27,15 +27,36 @@ class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
               ValueError with a message of the form "expected ...".
     complete: takes the Terminal and the text typed so far, and returns possible completions. Those that do not start
               with the typed text are dropped.
+
+    The others matter if the command is offered (offer.py):
+
+    schema:        the JSON schema of the value in the API. The default is a string.
+    mask:          returns the text with any secret in it replaced, for the list of tasks.
+    is_local_file: True if the value names a file of this host. Requests cannot set such a parameter.
+    is_node:       True if the value names a node of the cluster. A form then offers the nodes.
+    is_pair:       True for KEY=VALUE. The API takes all pairs as one object.
     """
 
     name = "value"
 
     def __init__(
-        self, parse: Callable[[str], Any] = str, complete: Callable[[Terminal, str], Iterable[str]] | None = None
+        self,
+        parse: Callable[[str], Any] = str,
+        complete: Callable[[Terminal, str], Iterable[str]] | None = None,
+        *,
+        schema: Mapping[str, Any] | None = None,
+        mask: Callable[[str], str] = str,
+        is_local_file: bool = False,
+        is_node: bool = False,
+        is_pair: bool = False,
     ) -> None:
         self.parse = parse
         self.complete = complete
+        self.schema = schema or {"type": "string"}
+        self.mask = mask
+        self.is_local_file = is_local_file
+        self.is_node = is_node
+        self.is_pair = is_pair
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         try:
@@ -47,7 +68,7 @@ class Value(click.ParamType):  # type: ignore[type-arg,unused-ignore]
         """Return the matching values. Errors are not reported, because the user is still typing."""
         from click.shell_completion import CompletionItem
 
-        if self in (LOCAL_FILE, NEW_FILE):
+        if self.is_local_file or self is FILE_OR_VOLUME:
             return [CompletionItem(incomplete, type="file")]
         try:
             found = sorted(self.complete(ctx.obj, incomplete)) if self.complete else []
@@ -64,7 +85,7 @@ def number(low: int, high: int) -> Value:
             raise ValueError(f"expected a whole number from {low} to {high}")
         return int(text)
 
-    return Value(parse)
+    return Value(parse, schema={"type": "integer", "minimum": low, "maximum": high})
 
 
 def one_of(*words: str) -> Value:
@@ -75,7 +96,7 @@ def one_of(*words: str) -> Value:
             raise ValueError(f"expected {', '.join(words[:-1])} or {words[-1]}")
         return text
 
-    return Value(parse, lambda ui, typed: words)
+    return Value(parse, lambda ui, typed: words, schema={"type": "string", "enum": list(words)})
 
 
 def completion_client(ui: Terminal) -> Client:
@@ -141,15 +162,19 @@ _VERBS = [
     "status",
     "verify",
 ]
-SECONDS = Value(parse_seconds)
+SECONDS = Value(parse_seconds, schema={"type": "number", "exclusiveMinimum": 0, "maximum": 3600})
 REVISION = number(0, 2**63 - 1)
-LOCAL_FILE = Value()
+LOCAL_FILE = Value(is_local_file=True)
 """A file or directory on this host. The shell completes it."""
-NEW_FILE = Value(_new_file)
+NEW_FILE = Value(_new_file, is_local_file=True)
 """The same for a file that the command creates. A word that looks like a subcommand is refused."""
+SECRET_FILE = Value(is_local_file=True)
+"""The same for a file with a password or a token. For a dialog, the worker supplies the secret on standard input."""
+FILE_OR_VOLUME = Value()
+"""A disk image: a volume or, only in a terminal, a file on this host."""
 TREE_PATH = Value(tree_path, _tree_paths)
 """A path in the cluster's file tree."""
-MEMBER = Value(complete=_members)
+MEMBER = Value(complete=_members, is_node=True)
 """The name, id or address of a node of the cluster."""
 LAB = Value(complete=_labs)
 LAB_NODE = Value(complete=_lab_nodes)

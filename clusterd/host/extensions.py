@@ -9,7 +9,6 @@ clusterd.storages   a module that keeps the list of storages allowed on this hos
 clusterd.restarts   a function of a client and NodePaths; it returns a context for a restart (admin/node/restart.py)
 clusterd.guests     a module that moves a node's guests away and back (admin/node/node_guests.py)
 clusterd.pages      a Section (web/sections.py)
-clusterd.workflows  a table like WORKFLOWS (web/worker/)  the first word of its dialogs' commands
 clusterd.metrics    a coroutine function that takes a client and returns metrics (web/metrics/exposition.py)
 """
 

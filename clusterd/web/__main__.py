@@ -31,8 +31,10 @@ from clusterd.paths import CONFIGURATION, certificate_path, own_certificate_path
 from clusterd.web import limits
 from clusterd.web.app import MAX_HEAD, make_app
 from clusterd.web.changes import Changes
+from clusterd.web.commands import Commands
 from clusterd.web.discovery import DiscoveryServer, serve_discovery
 from clusterd.web.entrance import Entrance
+from clusterd.web.offered.table import api_commands
 from clusterd.web.proxies import Forwarding, Proxies
 from clusterd.web.routes import all_routes
 from clusterd.web.terminal.relay import MAX_MESSAGE
@@ -121,7 +123,10 @@ async def serve(listening: limits.LimitedSocket, path: str, names: list[str], lo
         renewing = log_failure(loop.create_task(_keep_certificate_current(identity, client, discovery_server, log)))
         changes = Changes(client)
         following = log_failure(loop.create_task(changes.follow()))
-        app = make_app(all_routes(path, client, changes, listening.admit), identity.is_own_name)
+        commands = Commands(client, changes.notify)
+        reporting = log_failure(loop.create_task(commands.reports.follow()))
+        api_commands()  # so that no request waits for their modules
+        app = make_app(all_routes(path, client, changes, commands, listening.admit), identity.is_own_name)
         server = Server(Forwarding(app, listening.proxies, listening.count_for_client), identity)
         notify.ready("listening")
         log.info(f"listening on port {port}")
@@ -130,9 +135,10 @@ async def serve(listening: limits.LimitedSocket, path: str, names: list[str], lo
         notify.stopping("stopping")
         server.stop()
         await serving
-        for task in (renewing, following):
+        await commands.close()
+        for task in (renewing, following, reporting):
             task.cancel()
-        await asyncio.gather(renewing, following, return_exceptions=True)
+        await asyncio.gather(renewing, following, reporting, return_exceptions=True)
     return 0
 
 

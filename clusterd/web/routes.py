@@ -19,7 +19,7 @@ from clusterd.web.dialogs.table import DIALOGS
 from clusterd.web.joining import JoinRoutes
 from clusterd.web.measurements import Measurements
 from clusterd.web.metrics import routes as metrics
-from clusterd.web.pages import change, datacenter, file_routes, history, network, node_routes, outcome, overview
+from clusterd.web.pages import change, datacenter, file_routes, history, network, node_routes, outcome, overview, tasks
 from clusterd.web.pages.account import AccountPage
 from clusterd.web.pages.login import LoginPage, set_theme
 from clusterd.web.pages.options import OptionsPage
@@ -30,7 +30,7 @@ from clusterd.web.terminal.relay import Terminals, load_page
 
 
 def all_routes(
-    path: str, service: AsyncClient, changes: Changes, on_admitted: Callable[[str], None]
+    path: str, service: AsyncClient, changes: Changes, commands: Commands, on_admitted: Callable[[str], None]
 ) -> list[BaseRoute]:
     """Return the routes.
 
@@ -39,7 +39,6 @@ def all_routes(
     on_admitted: called with the address of a user or joining host that has sent a valid secret.
     """
     callers, joining = Callers(path, on_admitted), JoinRoutes(service, on_admitted)
-    commands = Commands(path, changes.notify)
     login = LoginPage(service, commands, joining.read_names)
     dialogs = DIALOGS | {name: build for section in added_sections() for name, build in section.dialogs.items()}
     added = [(address, *page) for section in added_sections() for address, page in section.pages.items()]
@@ -47,7 +46,8 @@ def all_routes(
     changing = change.ChangePages(commands, Measurements(changes.notify), dialogs)
     dialog = Page(callers, service, "dialog.html", changing.load_dialog)
     account = Page(callers, service, "account.html", AccountPage(service).load)
-    ran = Page(callers, service, "command.html", changing.load_command, logged_out=changing.show_last_command)
+    task_page = tasks.TaskPage(commands)
+    task = Page(callers, service, "task.html", task_page.load, logged_out=task_page.show_last)
 
     async def live(request: Request) -> Response:
         async with callers.client_for(request):
@@ -68,7 +68,8 @@ def all_routes(
         *file_routes.routes(callers, service, commands),
         *(Route(address, Page(callers, service, template, load).show) for address, template, load in added),
         Route("/change/{name}", dialog.show, methods=["GET", "POST"]),
-        Route("/commands/{id}", ran.show, methods=["GET", "POST"]),
+        Route("/tasks", Page(callers, service, "tasks.html", tasks.load_list).show),
+        Route("/tasks/{id}", task.show, methods=["GET", "POST"]),
         Route("/account", account.show, methods=["GET", "POST"]),
         Route("/login", login.show),
         Route("/login", login.log_in, methods=["POST"]),
@@ -79,7 +80,7 @@ def all_routes(
         *Terminals(callers).routes,
         *(WebSocketRoute(address, partial(serve, callers)) for address, serve in sockets),
         Route("/api/v1/", Page(callers, service, "api.html", reference.load).show),
-        ApiRoute(path),
+        ApiRoute(path, commands),
         *metrics.routes(callers),
         *proxmox.routes(callers),
         *joining.routes,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
-from typing import TypedDict
+
+from typing_extensions import TypedDict
 
 from clusterd.client import AsyncClient, Conflict, NotFound, UsageError
 from clusterd.paths import AFFINITY_RULES, rule_path

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TypedDict
+
+from typing_extensions import TypedDict
 
 from clusterd.client import ClientError, Conflict, NotFound
 from clusterd.paths import backup_plan_path

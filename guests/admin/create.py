@@ -6,7 +6,9 @@ import tempfile
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple
+
+from typing_extensions import TypedDict
 
 from clusterd.client import AsyncClient, ClientError, UsageError
 from guests.admin.migration import DEFAULT_MAX_PAUSE, Transfer, migrate

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from typing import Any, NamedTuple, TypedDict, cast
+from typing import Any, NamedTuple, cast
+
+from typing_extensions import TypedDict
 
 from clusterd.client import AsyncClient, ClientError, Conflict, Failed
 from clusterd.paths import DATACENTER

@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
-from typing import TypedDict
+
+from typing_extensions import TypedDict
 
 from clusterd.client import ClientError, Conflict, Failed
 from clusterd.paths import HA_PAUSE

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from typing_extensions import TypedDict
 
 from clusterd.client import AsyncClient, ConfigRefused
 from clusterd.paths import HA_PAUSE, STORAGES

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypedDict, cast
+from typing import NamedTuple, cast
+
+from typing_extensions import TypedDict
 
 from guests.admin.session import Session
 from guests.cluster import tree

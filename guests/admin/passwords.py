@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import subprocess
-from typing import TypedDict
+
+from typing_extensions import TypedDict
 
 from clusterd.client import ClientError, Conflict, Failed, UsageError
 from clusterd.host.deadlines import PROGRAM_TIMEOUT

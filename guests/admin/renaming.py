@@ -6,7 +6,9 @@ import json
 import re
 from collections.abc import Collection, Iterable
 from contextlib import suppress
-from typing import NamedTuple, TypedDict
+from typing import NamedTuple
+
+from typing_extensions import TypedDict
 
 from clusterd.client import AsyncClient, Conflict, NotFound, UsageError
 from clusterd.config import storage_file

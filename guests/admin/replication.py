@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import TypedDict, cast
+from typing import cast
+
+from typing_extensions import TypedDict
 
 from clusterd.client import AsyncClient, ClientError, Conflict, UsageError
 from clusterd.paths import REPLICATION_JOBS

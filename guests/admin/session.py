@@ -18,8 +18,6 @@ from guests.cluster.tree import Guest
 
 PROGRESS_TIMEOUT = 300.0
 """Seconds to wait for an operation that reports nothing, for example because a storage hangs or quorum is lost."""
-LOG_EVERY = 5
-"""Show only every fifth line of progress where a line cannot replace the previous one, as in a file or on a page."""
 
 
 class ProgressReport(Report, Protocol):

@@ -5,16 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from contextlib import ExitStack
-from typing import Any, TypedDict
+from typing import Any
 
-from clusterd.client import NotFound, UsageError
+from typing_extensions import TypedDict
+
+from clusterd.client import ConfigRefused, NotFound, UsageError
 from clusterd.paths import STORAGES
 from clusterd.text import format_size, join_names
 from guests.admin.passwords import hash_password, require_updated_nodes
 from guests.admin.session import Session
 from guests.cluster import tree
-from guests.config.devices import DISK_KEY
-from guests.config.editing import volume_of
+from guests.config.devices import DISK_KEY, NIC_KEY, VOLUME_KEY
+from guests.config.editing import edit_text, volume_of
+from guests.config.machine import parse_machine
 from guests.config.storage import Storages
 from guests.qemu.image_import import examine_image, find_paths, write_image
 
@@ -22,9 +25,10 @@ Settings = Mapping[str, str | None]
 """Key -> its new value, or None to remove it. See `change` in guests/service/lifecycle/settings.py."""
 _FILE_SOURCE = re.compile(r"(?:^|,)import-from=(?![A-Za-z][\w.-]*:)([^,]+)")
 """Finds the path in an `import-from` that names a file, and not a volume."""
+_CHECKED_BY_NODE = re.compile(rf"{VOLUME_KEY.pattern}|{NIC_KEY.pattern}|cdrom|unused\d*|vcpus")
 
 
-class Changed(TypedDict):
+class Reconfigured(TypedDict):
     """A guest after a change of its file.
 
     keys:    the new value of each key that has changed; None if it was removed.
@@ -46,7 +50,7 @@ class Resized(TypedDict):
     changed: bool
 
 
-async def change(session: Session, vmid: int, settings: Settings, *, reads_files: bool = False) -> Changed:
+async def change(session: Session, vmid: int, settings: Settings, *, reads_files: bool = False) -> Reconfigured:
     """Check settings, and write them to a guest's file. See `send_settings`."""
     guest = await session.read_guest(vmid)
     answer = await send_settings(session, guest, "set", settings, reads_files=reads_files)
@@ -80,7 +84,7 @@ async def send_settings(
     paths = _find_imported_files(settings)
     if paths:
         if not reads_files:
-            raise UsageError("import-from must name a volume here", "put the image into a storage's folder `import`")
+            refuse_files(settings, "import-from")
         node = await tree.require_node(session.cluster, guest.node)
         if not node["local"]:
             raise UsageError("a file can only be imported on the VM's node", f"run this command on {guest.node}")
@@ -105,6 +109,28 @@ async def send_settings(
         )
 
 
+def refuse_files(settings: Settings, parameter: str) -> None:
+    """Raise UsageError if a setting imports a file of this host. parameter: the name for the error."""
+    if _find_imported_files(settings):
+        hint = "put the image into a storage's folder `import`, and name it as in local:import/debian.qcow2"
+        raise UsageError(f"{parameter}: only a volume can be imported here, not a file", hint, parameter=parameter)
+
+
+def check_alone(settings: Settings, parameter: str) -> None:
+    """Raise UsageError for a setting that no VM can have. parameter: the name for the error.
+
+    The guest's node checks the others, because it first completes them, or needs the rest of the file.
+    """
+    independent = {key: value for key, value in settings.items() if not _CHECKED_BY_NODE.fullmatch(key)}
+    try:
+        parse_machine(0, edit_text("", independent), doing="change")
+    except ConfigRefused as error:
+        reason = error.message.partition(": ")[2]  # without the VM's ID
+        raise UsageError(f"{parameter}: {reason}", error.hint, parameter=parameter) from None
+    except ValueError as error:
+        raise UsageError(f"{parameter}: {error}", parameter=parameter) from None
+
+
 def _normalize(settings: Settings) -> Settings:
     """Return the settings with `cdrom` renamed to `ide2`, and with a hash in place of a plain password."""
     normalized = {}
@@ -126,7 +152,7 @@ def _find_imported_files(settings: Settings) -> dict[str, str]:
     return paths
 
 
-async def eject(session: Session, vmid: int, drive: str | None) -> Changed:
+async def eject(session: Session, vmid: int, drive: str | None) -> Reconfigured:
     """Empty a CD/DVD drive, also while the VM runs. Raises NotFound if the VM has no such drive.
 
     drive: its key, such as `ide2`; None for all drives except the one for cloud-init.

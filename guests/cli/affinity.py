@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from typing import NotRequired
+
 import click
+from typing_extensions import TypedDict
 
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import Values, offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, number
 from clusterd.client import UsageError
@@ -17,6 +21,20 @@ from guests.cli.runner import print_result, with_session
 _LIST = Value(lambda text: text.split(","))
 
 
+class Rules(TypedDict):
+    """The affinity rules of the guests. changed: present if the command has set or removed rules."""
+
+    changed: NotRequired[bool]
+    rules: list[affinity.RuleRow]
+
+
+def _check_flags(values: Values) -> None:
+    given = [name for name in ("together", "apart", "remove") if values[name]]
+    if len(given) > 1:
+        raise UsageError("--together, --apart and --remove cannot be combined", parameter=given[-1])
+
+
+@offered(Rules, check=_check_flags)
 @command
 @argument("guests", "the guests' IDs", number(1, (1 << 32) - 1), metavar="ID", nargs=-1, required=False)
 @click.option("--nodes", metavar="A,B", type=_LIST, help="allow only these nodes")
@@ -39,8 +57,7 @@ async def rule(
     maintenance follow them. During a failover, --together and --apart may be broken
     so that the guest can start. Setting a rule does not migrate any guest.
     """
-    if sum(flags.values()) > 1:
-        raise UsageError("--together, --apart and --remove cannot be combined")
+    _check_flags(flags)
     if nodes or sites or any(flags.values()):
         kind = next(filter(flags.get, flags), "")
         changed = await affinity.set_rule(session, guests, nodes or (), sites or (), kind)

@@ -5,13 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import click
+from typing_extensions import TypedDict
 
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import Values, offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, Value, number
 from clusterd.client import UsageError
 from clusterd.text import format_moment, format_size, join_names, parse_duration, printable
 from guests.admin import backups
+from guests.admin.create import Created
 from guests.admin.session import Session
 from guests.admin.summaries import describe_start
 from guests.cli.create import new_id
@@ -22,6 +25,22 @@ if TYPE_CHECKING:
     from rich.console import RenderableType
 
 
+class BackupList(TypedDict):
+    """The backups that the nodes can read. warnings: a sentence for each node or storage that could not be asked."""
+
+    backups: list[backups.BackupRow]
+    warnings: list[str]
+
+
+def _check_schedule(values: Values) -> None:
+    hint = "see `clusterctl guest backup --help`"
+    if values["remove"] and (values["storage"] or values["every"]):
+        raise UsageError("--remove takes no storage or --every", hint, parameter="remove")
+    if (values["at"] or values["keep"]) and not values["every"]:
+        raise UsageError("--at and --keep need --every", hint, parameter="every")
+
+
+@offered(backups.BackedUp | backups.Unscheduled, is_long=True, check=_check_schedule)
 @command
 @guest_id
 @argument("storage", "a directory storage; default: local", required=False)
@@ -52,11 +71,7 @@ async def backup(
     With --every, the backup is repeated on a schedule. Only scheduled backups
     are deleted automatically.
     """
-    if (remove and (storage or every)) or ((at or keep) and not every):
-        raise UsageError(
-            "--at and --keep need --every, and --remove takes no storage or --every",
-            "see `clusterctl guest backup --help`",
-        )
+    _check_schedule({"storage": storage, "every": every, "at": at, "keep": keep, "remove": remove})
     if remove:
         print_result(ui, await backups.unschedule(session, vmid))
         return
@@ -64,6 +79,7 @@ async def backup(
     print_result(ui, await backups.back_up(session, vmid, storage or "local", plan))
 
 
+@offered(BackupList, kind="query")
 @command
 @argument("vmid", "list only the backups of this guest", number(1, (1 << 32) - 1), metavar="ID", required=False)
 @with_session
@@ -85,6 +101,7 @@ async def list_backups(ui: Terminal, session: Session, vmid: int | None) -> None
     ui.print_answer({"backups": rows, "warnings": ui.warnings}, lambda: table() if rows else empty)
 
 
+@offered(Created, is_long=True)
 @command
 @argument("backup", "its name from `guest backups`")
 @new_id

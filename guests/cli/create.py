@@ -8,21 +8,26 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import Confirmation, Values, offered
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import LOCAL_FILE, MEMBER, Value, number
+from clusterd.cli.values import FILE_OR_VOLUME, MEMBER, Value, number
 from clusterd.config.datacenter import LEAST_ID, MAX_ID
 from guests.admin.create import (
     CORES_RANGE,
     MEMORY_RANGE,
+    Created,
+    Destroyed,
     NewGuest,
+    Reserved,
     clone_guest,
     create_guest,
     destroy_guest,
     parse_disk,
     reserve_vmid,
 )
-from guests.admin.renaming import renumber_guest
+from guests.admin.renaming import Renumbered, renumber_guest
 from guests.admin.session import Session
+from guests.admin.settings import refuse_files
 from guests.admin.summaries import describe_start
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 from guests.cluster.tree import Guest
@@ -30,6 +35,12 @@ from guests.cluster.tree import Guest
 new_id = argument("new", "its ID; default: the next free one", number(LEAST_ID, MAX_ID), required=False)
 
 
+def _check_image(values: Values) -> None:
+    if values["image"]:
+        refuse_files({"disk": f"import-from={values['image']}"}, "import")
+
+
+@offered(Created, is_long=True, without=("--demo",), check=_check_image)
 @command
 @argument("vmid", "its ID; default: the next free one", number(LEAST_ID, MAX_ID), metavar="ID", required=False)
 @click.option("--name", metavar="NAME", help="the VM's name, in the form of a host name")
@@ -43,7 +54,7 @@ new_id = argument("new", "its ID; default: the next free one", number(LEAST_ID, 
     multiple=True,
     help="add a disk, such as local:32 for 32 GiB",
 )
-@click.option("--import", "image", metavar="FILE", type=LOCAL_FILE, help="fill the first disk from this image")
+@click.option("--import", "image", metavar="FILE", type=FILE_OR_VOLUME, help="fill the first disk from this image")
 @click.option("--cdrom", metavar="VOLUME", help="insert an ISO image, such as local:iso/debian.iso")
 @click.option(
     "--net", "bridges", metavar="BRIDGE", multiple=True, help="add a network interface, such as vmbr0 or vmbr0,tag=10"
@@ -58,10 +69,11 @@ async def create(ui: Terminal, session: Session, vmid: int | None, on: str | Non
 
     For other hardware, such as UEFI, use `guest set` afterwards.
     """
-    result = await create_guest(session, vmid, on, NewGuest(**settings), reads_files=True)
+    result = await create_guest(session, vmid, on, NewGuest(**settings), reads_files=not ui.is_remote)
     print_result(ui, result, describe_start(start_command(ui, result["id"])))
 
 
+@offered(Created, is_long=True)
 @command
 @guest_id
 @new_id
@@ -80,6 +92,7 @@ async def clone(ui: Terminal, session: Session, vmid: int, new: int | None, on: 
     print_result(ui, result, describe_start(start_command(ui, result["id"])))
 
 
+@offered(Destroyed, confirmation=Confirmation("confirm", "confirm that the guest and all its disks are destroyed"))
 @command
 @guest_id
 @options.yes
@@ -94,6 +107,7 @@ async def destroy(ui: Terminal, session: Session, vmid: int, yes: bool) -> None:
     print_result(ui, await destroy_guest(session, vmid, confirm))
 
 
+@offered(Renumbered)
 @command
 @guest_id
 @argument("new", "a free ID", number(LEAST_ID, MAX_ID))
@@ -107,6 +121,7 @@ async def renumber(ui: Terminal, session: Session, vmid: int, new: int) -> None:
     print_result(ui, await renumber_guest(session, vmid, new), describe_start(start_command(ui, new)))
 
 
+@offered(Reserved)
 @command
 @click.option("--dry-run", is_flag=True, help="print it without reserving it")
 @with_session

@@ -6,6 +6,7 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import command, old_spelling
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import number
 from guests.admin import ha
@@ -15,6 +16,7 @@ from guests.cli.runner import guest_id, print_result, with_session
 from guests.config.ha_settings import DEFAULT_GRACE_PERIOD, MAX_GRACE_PERIOD
 
 
+@offered(ha.HaAdded)
 @command
 @guest_id
 @click.option(
@@ -43,6 +45,7 @@ async def add_to_ha(ui: Terminal, session: Session, vmid: int, grace_period: int
     print_result(ui, result, *describe_ha(result, guest.node))
 
 
+@offered(ha.HaRemoved)
 @command
 @guest_id
 @with_session

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from clusterd.text import format_moment
@@ -14,6 +15,7 @@ from guests.cli.runner import print_result, with_session
 from guests.config.ha_pause import parse_length
 
 
+@offered(ha_pause.PauseState)
 @command
 @click.option(
     "--for",
@@ -39,6 +41,7 @@ async def pause(ui: Terminal, session: Session, seconds: int) -> None:
     print_result(ui, result, *notes)
 
 
+@offered(ha_pause.PauseState)
 @command
 @with_session
 async def resume(ui: Terminal, session: Session) -> None:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.text import format_moment, join_first, printable
 from guests.admin.ha_status import HaGuest, HaStatus, read_ha_status
@@ -19,6 +20,7 @@ _STATES = {None: "unknown", "moving": "migrating", "arriving": "migrating"}
 _HEADINGS = ("Name", "Node", "State", "Grace", "Failover", "Can restart on")
 
 
+@offered(HaStatus, kind="view")
 @command
 @with_session
 async def status(ui: Terminal, session: Session) -> None:

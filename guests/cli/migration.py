@@ -10,11 +10,11 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import print_error
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, SECONDS, Value, number, one_of
 from guests.admin import migration
-from guests.admin.drain import drain_node
+from guests.admin.drain import Drained, drain_node
 from guests.admin.migration import DEFAULT_MAX_PAUSE, Transfer
 from guests.admin.session import Session
 from guests.admin.summaries import describe_remaining
@@ -51,6 +51,7 @@ def _transfer_options(function: Callable[..., int]) -> Callable[..., int]:
     return collect
 
 
+@offered(migration.Migrated | migration.Unchanged, is_long=True)
 @command
 @guest_id
 @other_node
@@ -68,6 +69,7 @@ async def migrate(
     print_result(ui, await migration.migrate(session, vmid, node, transfer, online=online, dry_run=dry_run))
 
 
+@offered(Drained, is_long=True)
 @command
 @argument("node", "the node to empty", MEMBER)
 @click.option("--to", metavar="NODE", type=MEMBER, help="migrate all guests to this node")
@@ -81,9 +83,8 @@ async def drain(ui: Terminal, session: Session, node: str, to: str | None, trans
     """
     result = await drain_node(session, node, to, transfer, dry_run=dry_run)
     if remaining := describe_remaining(result):
-        if ui.json:
-            ui.print_json(result)
-        print_error(remaining)
+        ui.print_answer(result, lambda: None)
+        ui.print_failure(remaining)
         return 1
     print_result(ui, result)
     return 0

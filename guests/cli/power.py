@@ -8,13 +8,17 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import command
+from clusterd.cli.offer import Confirmation, offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import SECONDS
 from guests.admin import power
 from guests.admin.session import Session
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 
+_IS_OFF = Confirmation("original_is_off", "confirm that the original cluster is powered off")
 
+
+@offered(power.Switched)
 @command
 @guest_id
 @with_session
@@ -23,6 +27,7 @@ async def start(ui: Terminal, session: Session, vmid: int) -> None:
     print_result(ui, await power.switch(session, vmid, "start"))
 
 
+@offered(power.Switched, is_long=True)
 @command
 @guest_id
 @click.option(
@@ -35,6 +40,7 @@ async def shutdown(ui: Terminal, session: Session, vmid: int, timeout: float | N
     print_result(ui, await power.switch(session, vmid, "shutdown", timeout=timeout, force=force))
 
 
+@offered(power.Switched)
 @command
 @guest_id
 @with_session
@@ -43,6 +49,7 @@ async def stop(ui: Terminal, session: Session, vmid: int) -> None:
     print_result(ui, await power.switch(session, vmid, "stop"))
 
 
+@offered(power.Switched)
 @command
 @guest_id
 @with_session
@@ -51,6 +58,11 @@ async def reset(ui: Terminal, session: Session, vmid: int) -> None:
     print_result(ui, await power.switch(session, vmid, "reset"))
 
 
+@offered(
+    power.Released,
+    is_long=True,
+    confirmation=_IS_OFF,
+)
 @command
 @click.option("-y", "--yes", is_flag=True, help="confirm that the original cluster is off")
 @options.dry_run

@@ -8,16 +8,25 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import command, old_spelling
+from clusterd.cli.offer import Confirmation, offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER
 from clusterd.text import format_age
 from guests.admin import recovery
+from guests.admin.migration import Unchanged
 from guests.admin.recovery import RecoveryRisks
 from guests.admin.session import Session
 from guests.admin.summaries import describe_recovery
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 
+_IS_OFF = Confirmation("node_is_off", "confirm that the failed node is powered off")
 
+
+@offered(
+    recovery.Recovered | Unchanged,
+    is_long=True,
+    confirmation=_IS_OFF,
+)
 @command
 @guest_id
 @click.option("--from", "source", metavar="NODE", type=MEMBER, required=True, help="the failed node")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from guests.admin import replication
@@ -13,6 +14,7 @@ from guests.cli.runner import guest_id, other_node, print_result, with_session
 from guests.config.jobs import schedule_for
 
 
+@offered(replication.Replicated | replication.ReplicationStopped, is_long=True)
 @command
 @guest_id
 @other_node

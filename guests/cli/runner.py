@@ -5,21 +5,19 @@ from __future__ import annotations
 import asyncio
 import gc
 import signal
-import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import wraps
 from typing import Any
 
-from clusterd.auth.audit import find_origin
 from clusterd.cli.declare import argument
-from clusterd.cli.output import command_name, write
+from clusterd.cli.output import command_name
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, number
 from clusterd.client import AsyncClient
 from clusterd.text import printable
-from guests.admin.session import LOG_EVERY, Session
+from guests.admin.session import Session
 
 guest_id = argument("vmid", "the guest's ID (VMID)", number(1, (1 << 32) - 1), metavar="ID")
 other_node = argument("node", "the target node", MEMBER)
@@ -31,27 +29,20 @@ class _Printer:
     def __init__(self, ui: Terminal, cluster: AsyncClient) -> None:
         self.session = Session(cluster, self)
         self._ui = ui
-        self._progress = 0  # lines of progress since the last other line
 
     def __call__(self, sentence: str) -> None:
-        self._erase_progress()
+        self._ui.end_progress()
         self._ui(sentence)
 
     def warn(self, sentence: str | None) -> None:
-        self._erase_progress()
+        self._ui.end_progress()
         self._ui.warn(sentence)
 
     def on_progress(self, text: str) -> None:
-        if self._ui.json:
-            return
-        if sys.stdout.isatty():
-            write(f"\r\x1b[2K    {printable(text)[:74]}")
-        elif self._progress % LOG_EVERY == 0:
-            write(f"    {printable(text)}\n")
-        self._progress += 1
+        self._ui.print_progress(text)
 
     def on_operations(self, count: int) -> None:
-        self._erase_progress()
+        self._ui.end_progress()
         if not count:
             asyncio.get_running_loop().remove_signal_handler(signal.SIGINT)
             return
@@ -63,22 +54,20 @@ class _Printer:
             raise KeyboardInterrupt
         self.session.abort()
 
-    def _erase_progress(self) -> None:
-        if self._progress and sys.stdout.isatty():
-            write("\r\x1b[2K")
-        self._progress = 0
-
 
 def with_session(function: Callable[..., Awaitable[int | None]]) -> Callable[..., int]:
     """Wrap an async function as a command. The function is called with the Terminal and a new Session."""
 
+    async def run_async(ui: Terminal, cluster: AsyncClient, values: Mapping[str, Any]) -> int:
+        session = _Printer(ui, cluster).session
+        try:
+            return await function(ui, session, **values) or 0
+        finally:
+            await session.leave_group()
+
     async def connect(ui: Terminal, values: dict[str, Any]) -> int:
-        async with AsyncClient(ui.socket(), name="clusterctl", origin=find_origin()) as cluster:
-            session = _Printer(ui, cluster).session
-            try:
-                return await function(ui, session, **values) or 0
-            finally:
-                await session.leave_group()
+        async with ui.async_client() as cluster:
+            return await run_async(ui, cluster, values)
 
     @wraps(function)
     def run(ui: Terminal, **values: Any) -> int:
@@ -94,6 +83,7 @@ def with_session(function: Callable[..., Awaitable[int | None]]) -> Callable[...
             loop.run_until_complete(loop.shutdown_asyncgens())
             loop.close()
 
+    run.run_async = run_async  # type: ignore[attr-defined]  # for Command.run_async
     return run
 
 
@@ -106,9 +96,8 @@ async def ask_user(session: Session, question: str, yes: bool, option: str = "--
 def print_result(ui: Terminal, result: Mapping[str, object], *notes: str) -> None:
     """Print a workflow's result as JSON if --json was given. Otherwise, print the lines in `notes`."""
     if ui.json:
-        ui.print_json({**result, "steps": ui.done, "warnings": ui.warnings})
-    elif notes:
-        ui.print("\n".join(["", *map(printable, notes)]))
+        result = {**result, "steps": ui.done, "warnings": ui.warnings}
+    ui.print_answer(result, lambda: "\n".join(["", *map(printable, notes)]) if notes else None)
 
 
 def start_command(ui: Terminal, vmid: int | str) -> str:

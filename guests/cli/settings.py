@@ -9,13 +9,15 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import Confirmation, Values, offered
 from clusterd.cli.steps import is_interactive, prompt_secret, read_secret
 from clusterd.cli.terminal import Terminal
-from clusterd.cli.values import LOCAL_FILE, Value
+from clusterd.cli.values import FILE_OR_VOLUME, Value
 from clusterd.client import UsageError
 from guests.admin import passwords, settings
 from guests.admin.session import Session
 from guests.cli.runner import ask_user, guest_id, print_result, with_session
+from guests.config import password
 from guests.config.editing import UNUSED_KEY, parse_size
 
 _MAX_KEYS = 64 << 10  # bytes
@@ -28,57 +30,92 @@ def _parse_pair(text: str) -> tuple[str, str]:
     return key, value
 
 
-def read_pairs(pairs: tuple[tuple[str, str], ...]) -> dict[str, str]:
-    """Return the settings of a command line, with the keys from the file `sshkeys`, and a password for `-`."""
+def _mask_pair(text: str) -> str:
+    key = text.partition("=")[0]
+    return f"{key}={password.MASK}" if key.strip() == password.KEY else text
+
+
+def read_pairs(pairs: tuple[tuple[str, str], ...], *, is_remote: bool = False) -> dict[str, str]:
+    """Return the settings of a command line, with the keys from the file `sshkeys`, and a password for `-`.
+
+    is_remote: True for a request from the network. Its `sshkeys` are the keys themselves, and nothing is read.
+    """
     given = dict(pairs)
     if given.get("cipassword") == "-":
+        if is_remote:
+            raise UsageError("cipassword: only a terminal can prompt for it", "give the password", parameter="keys")
         given["cipassword"] = prompt_secret("Password for the VM's user", "") if is_interactive() else read_secret("-")
+
     if "sshkeys" in given:
-        try:
-            with Path(given["sshkeys"]).open(errors="replace") as file:
-                text = file.read(_MAX_KEYS)
-        except OSError as error:
-            raise UsageError(f"cannot read the file {given['sshkeys'][:200]}: {error.strerror}") from None
+        text = given["sshkeys"] if is_remote else _read_key_file(given["sshkeys"])
         if "PRIVATE KEY" in text or "AAAA" not in text:
+            if is_remote:
+                hint = "give the content of a file such as id_ed25519.pub"
+                raise UsageError("sshkeys: expected public keys", hint, parameter="keys")
             raise UsageError(f"{given['sshkeys']} is not a file of public keys", "name a file such as id_ed25519.pub")
         given["sshkeys"] = quote(text, safe="")
     return given
 
 
-key_values = argument(
-    "pairs", "a setting, such as memory=4096", Value(_parse_pair), metavar="KEY=VALUE", nargs=-1, required=False
+def _read_key_file(name: str) -> str:
+    try:
+        with Path(name).open(errors="replace") as file:
+            return file.read(_MAX_KEYS)
+    except OSError as error:
+        raise UsageError(f"cannot read the file {name[:200]}: {error.strerror}") from None
+
+
+def _check_request(values: Values) -> None:
+    if not values["keys"] and not values["delete"]:
+        raise UsageError("keys: name at least one setting", parameter="keys")
+    given = read_pairs(values["keys"], is_remote=True)
+    settings.refuse_files(given, "keys")
+    settings.check_alone(given, "keys")
+
+
+def _check_import(values: Values) -> None:
+    settings.refuse_files({"disk": f"{values['storage']}:0,import-from={values['image']}"}, "image")
+
+
+_PAIR = Value(_parse_pair, mask=_mask_pair, is_pair=True)
+_DESTROY_VOLUMES = Confirmation(
+    "confirm",
+    "confirm that deleting a key `unusedN` destroys its volume",
+    is_needed=lambda values: any(map(UNUSED_KEY.fullmatch, values["delete"])),
 )
 
 
+@offered(settings.Reconfigured, is_long=True, confirmation=_DESTROY_VOLUMES, check=_check_request)
 @command
 @guest_id
-@key_values
+@argument("keys", "a setting, such as memory=4096", _PAIR, metavar="KEY=VALUE", nargs=-1, required=False)
 @click.option("--delete", metavar="KEY", multiple=True, help="remove a key; for unusedN, destroy that volume")
 @options.yes
 @with_session
 async def set_keys(
-    ui: Terminal, session: Session, vmid: int, pairs: tuple[tuple[str, str], ...], delete: tuple[str, ...], yes: bool
+    ui: Terminal, session: Session, vmid: int, keys: tuple[tuple[str, str], ...], delete: tuple[str, ...], yes: bool
 ) -> None:
     """Change a guest's settings.
 
     A running guest gets the new settings at its next start. scsi1=local:32 adds
-    an empty disk, and scsi0=local:0,import-from=FILE imports a disk image. A disk
-    that you remove is kept as unusedN. sshkeys takes the name of a file, and
-    cipassword=- prompts for the password.
+    an empty disk, and scsi0=local:0,import-from=IMAGE imports a disk image. A disk
+    that you remove is kept as unusedN. In a terminal, IMAGE can also be a file,
+    sshkeys takes the name of a file, and cipassword=- prompts for the password.
     """
-    if not pairs and not delete:
+    if not keys and not delete:
         raise UsageError("name at least one setting", f"such as: clusterctl guest set {vmid} memory=4096")
-    keys = (await session.read_guest(vmid)).keys
-    if doomed := [keys[key] for key in delete if UNUSED_KEY.fullmatch(key) and key in keys]:
+    old_keys = (await session.read_guest(vmid)).keys
+    if doomed := [old_keys[key] for key in delete if UNUSED_KEY.fullmatch(key) and key in old_keys]:
         await ask_user(session, f"Destroy {', '.join(map(repr, doomed))}?", yes)
-    print_result(
-        ui, await settings.change(session, vmid, {**dict.fromkeys(delete), **read_pairs(pairs)}, reads_files=True)
-    )
+
+    changes = {**dict.fromkeys(delete), **read_pairs(keys, is_remote=ui.is_remote)}
+    print_result(ui, await settings.change(session, vmid, changes, reads_files=not ui.is_remote))
 
 
+@offered(settings.Reconfigured, is_long=True, check=_check_import)
 @command
 @guest_id
-@argument("image", "a file of this host, or a volume", LOCAL_FILE)
+@argument("image", "a volume or, in a terminal, a file of this host", FILE_OR_VOLUME)
 @argument("storage", "the storage for the new volume")
 @click.option(
     "--as", "key", metavar="KEY", default="unused", help="attach it, such as scsi1; default: list it as unused"
@@ -86,9 +123,11 @@ async def set_keys(
 @with_session
 async def import_disk(ui: Terminal, session: Session, vmid: int, image: str, storage: str, key: str) -> None:
     """Import a disk image as a new volume of a VM."""
-    print_result(ui, await settings.change(session, vmid, {key: f"{storage}:0,import-from={image}"}, reads_files=True))
+    disk = {key: f"{storage}:0,import-from={image}"}
+    print_result(ui, await settings.change(session, vmid, disk, reads_files=not ui.is_remote))
 
 
+@offered(settings.Resized)
 @command
 @guest_id
 @argument("disk", "its key, such as scsi0")
@@ -101,6 +140,7 @@ async def resize(ui: Terminal, session: Session, vmid: int, disk: str, size: tup
     print_result(ui, await settings.resize(session, vmid, disk, size[0], relative=size[1]))
 
 
+@offered(settings.Reconfigured)
 @command
 @guest_id
 @argument("drive", "such as ide2; default: all CD/DVD drives", required=False)
@@ -110,6 +150,7 @@ async def eject(ui: Terminal, session: Session, vmid: int, drive: str | None) ->
     print_result(ui, await settings.eject(session, vmid, drive))
 
 
+@offered(settings.Reconfigured)
 @command
 @guest_id
 @with_session
@@ -119,6 +160,7 @@ async def template(ui: Terminal, session: Session, vmid: int) -> None:
     print_result(ui, result, f"To clone it, run: clusterctl guest clone {vmid}")
 
 
+@offered(passwords.HiddenPasswords)
 @command
 @with_session
 async def hide_passwords(ui: Terminal, session: Session) -> None:

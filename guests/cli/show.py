@@ -7,8 +7,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
+from typing_extensions import TypedDict
 
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import number
 from clusterd.client import NotFound
@@ -29,6 +31,49 @@ if TYPE_CHECKING:
     from rich.text import Text
 
 
+class GuestList(TypedDict):
+    """The guests of all nodes."""
+
+    guests: list[GuestRow]
+
+
+class BackupSchedule(TypedDict):
+    """The schedule of a guest's backups.
+
+    every: the seconds between two backups.
+    at:    the local time of one of them, as HH:MM.
+    keep:  how many are kept, such as `daily=7,monthly=6`.
+    """
+
+    storage: str
+    every: int
+    at: str
+    keep: str
+
+
+class GuestDetails(GuestRow):
+    """A guest with its configuration.
+
+    path:        its configuration file, below /etc/pve.
+    config:      the keys of that file. A password is masked.
+    not_applied: the settings that have no effect.
+    """
+
+    path: str
+    config: dict[str, str]
+    not_applied: list[str]
+    backups: BackupSchedule | None
+
+
+class GuestLog(TypedDict):
+    """The last events of a guest, and QEMU's messages, on the guest's node."""
+
+    id: int
+    node: str
+    lines: list[str]
+
+
+@offered(GuestList, kind="view")
 @command
 @with_session
 async def list_guests(ui: Terminal, session: Session) -> None:
@@ -39,6 +84,7 @@ async def list_guests(ui: Terminal, session: Session) -> None:
     ui.print_answer({"guests": rows}, lambda: _table(rows) if rows else empty)
 
 
+@offered(GuestDetails, kind="view")
 @command
 @guest_id
 @with_session
@@ -75,6 +121,7 @@ async def status(ui: Terminal, session: Session, vmid: int) -> None:
     ui.print_answer({**row, "path": guest.path, "config": password.mask(guest.keys), **more}, human)
 
 
+@offered(GuestLog, kind="query")
 @command
 @guest_id
 @click.option(

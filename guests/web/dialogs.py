@@ -16,6 +16,7 @@ from clusterd.client import AsyncClient, ClientError, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.text import plural
 from clusterd.web.dialogs.dialog import Build, Choice, Dialog, Field
+from clusterd.web.dialogs.plain import plain_dialog
 from clusterd.web.formats import plain_time, size
 from guests.cluster import vmids
 from guests.cluster.overview import GuestRow, Overview, read_overview
@@ -25,19 +26,21 @@ if TYPE_CHECKING:
     Describe = Callable[[GuestRow, Overview], Dialog]
 
 
-def _about_guest(describe: Describe) -> Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]:
+def _about_guest(describe: Describe | str) -> Callable[[Request, AsyncClient, Status], Awaitable[Dialog]]:
     """Return a function that builds a dialog for the guest in the request's URL.
 
     It adds the guest's ID and name to the title, and links back to the guest's page by default.
+
+    describe: builds the rest of the dialog. For a plain form, it is the name of the command.
     """
 
-    async def build(request: Request, cluster: AsyncClient, _: Status) -> Dialog:
+    async def build(request: Request, cluster: AsyncClient, status: Status) -> Dialog:
         overview = await read_overview(cluster)
         wanted = request.query_params.get("ID", "")
         row = next((row for row in overview.guests if str(row["id"]) == wanted), None)
         if row is None:
             raise NotFound(f"there is no guest {wanted[:20]}", "choose one on the Guests page")
-        dialog = describe(row, overview)
+        dialog = _plain(describe, status) if isinstance(describe, str) else describe(row, overview)
         return replace(
             dialog,
             title=f"VM {row['id']} ({row['name']}): {dialog.title}",
@@ -46,6 +49,11 @@ def _about_guest(describe: Describe) -> Callable[[Request, AsyncClient, Status],
         )
 
     return build
+
+
+def _plain(command: str, status: Status) -> Dialog:
+    dialog = plain_dialog(command, status)
+    return replace(dialog, fields=tuple(field for field in dialog.fields if field.name != "ID"), back="")
 
 
 def _fixed(name: str, value: str) -> Field:
@@ -96,7 +104,7 @@ def _migrate(row: GuestRow, overview: Overview) -> Dialog:
     if is_running:
         label = "Migrate it while it runs (live migration)"
         fields.append(Field("--online", label, type="checkbox", value="yes", required=True))
-    return Dialog("guest migrate", "Migrate", text, (*fields, *_ROUTE), "Migrate", "", unlimited=True)
+    return Dialog("guest migrate", "Migrate", text, (*fields, *_ROUTE), "Migrate", "")
 
 
 def _recover(row: GuestRow, overview: Overview) -> Dialog:
@@ -153,7 +161,7 @@ def _replicate(row: GuestRow, overview: Overview) -> Dialog:
         fields.append(Field("--remove", "Remove the replication job and the replica instead", type="checkbox"))
 
     text = "Another node keeps a replica of the VM's local disks. After the first run, only changed blocks are sent."
-    return Dialog("guest replicate", "Replicate", text, tuple(fields), "Apply", "", previews=False, unlimited=True)
+    return Dialog("guest replicate", "Replicate", text, tuple(fields), "Apply", "", previews=False)
 
 
 def _destroy(row: GuestRow, overview: Overview) -> Dialog:
@@ -194,7 +202,7 @@ async def _drain(_: Request, cluster: AsyncClient, __: Status) -> Dialog:
     choices = tuple(Choice(name, name, plural(count, "guest")) for name, count in counts.items())
     text = "This migrates all of the node's guests to other nodes. Running VMs keep running (live migration)."
     node = Field("NODE", "Node", choices=choices, required=True)
-    return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests", unlimited=True)
+    return Dialog("guest drain", "Drain a node", text, (node, *_ROUTE), "Drain", "/guests")
 
 
 async def _pause(_: Request, __: AsyncClient, ___: Status) -> Dialog:
@@ -212,12 +220,12 @@ async def _resume(_: Request, __: AsyncClient, ___: Status) -> Dialog:
     return Dialog("ha resume", "Resume HA", text, (), "Resume HA", "/guests", previews=False)
 
 
-_ABOUT_GUEST: dict[str, Describe] = {
-    "start": partial(_simple, "guest start", "Start", "The VM starts on the node that owns it."),
-    "shutdown": partial(
+_ABOUT_GUEST: dict[str, Describe | str] = {
+    "guest-start": partial(_simple, "guest start", "Start", "The VM starts on the node that owns it."),
+    "guest-shutdown": partial(
         _simple, "guest shutdown", "Shut down", "This asks the VM to shut down cleanly.", needs_quorum=False
     ),
-    "stop": partial(
+    "guest-stop": partial(
         _simple,
         "guest stop",
         "Stop",
@@ -225,7 +233,7 @@ _ABOUT_GUEST: dict[str, Describe] = {
         dangerous=True,
         needs_quorum=False,
     ),
-    "reset": partial(
+    "guest-reset": partial(
         _simple,
         "guest reset",
         "Reset",
@@ -233,19 +241,20 @@ _ABOUT_GUEST: dict[str, Describe] = {
         dangerous=True,
         needs_quorum=False,
     ),
-    "migrate": _migrate,
-    "take": _recover,
-    "protect": _add_to_ha,
-    "unprotect": partial(
+    "guest-migrate": _migrate,
+    "guest-recover": _recover,
+    "ha-add": _add_to_ha,
+    "ha-remove": partial(
         _simple, "ha remove", "Remove from HA", "The VM is no longer fenced or restarted automatically."
     ),
-    "replicate": _replicate,
-    "destroy": _destroy,
+    "guest-replicate": _replicate,
+    "guest-destroy": _destroy,
+    **{f"guest-{verb}": f"guest {verb}" for verb in ("set", "resize", "clone", "backup")},
 }
 DIALOGS: Final[dict[str, Build]] = {
-    **{f"guest-{word}": _about_guest(describe) for word, describe in _ABOUT_GUEST.items()},
+    **{name: _about_guest(describe) for name, describe in _ABOUT_GUEST.items()},
     "guest-create": _create,
     "guest-drain": _drain,
-    "maintenance-on": _pause,
-    "maintenance-off": _resume,
+    "ha-pause": _pause,
+    "ha-resume": _resume,
 }

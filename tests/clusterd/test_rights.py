@@ -31,14 +31,12 @@ from clusterd.control.reserved_names import is_for_apps, is_reserved_group, is_r
 from clusterd.mount import filesystem
 from clusterd.mount.ownership import Ownership
 from clusterd.server.connections import connection
-from clusterd.web.changes import Changes
-from clusterd.web.routes import all_routes
 from tests.clusterd.compat.pve2 import test_service as pmxcfs
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.server.connections.test_server import Raw
 from tests.clusterd.server.handlers.test_operations import IDENT, REQUESTS
 from tests.clusterd.web.api.conftest import Program
-from tests.clusterd.web.browser import Browser, FakeUsers
+from tests.clusterd.web.browser import Browser, FakeUsers, make_routes
 from tests.harness.rights import MOUNT, PATHS, PVE2, ROLES, SOCKET, is_allowed
 
 ROOT = Path(__file__).parents[2]
@@ -174,7 +172,7 @@ def test_a_stranger_gets_only_the_public_pages(serve: Callable[..., ServedNode])
     """This includes the metrics and the paths of Proxmox VE's API."""
     path = serve(users=FakeUsers()).path
     service, stranger = AsyncClient(path), Browser(path, user="")
-    routes = [one for one in all_routes(path, service, Changes(service), lambda _: None) if isinstance(one, Route)]
+    routes = [one for one in make_routes(service) if isinstance(one, Route)]
     addresses = {re.sub(r"\{.*?\}", "n1", one.path) for one in routes}
     assert {one for one in addresses if stranger.get(one).is_success} == {"/login", "/join"}
 

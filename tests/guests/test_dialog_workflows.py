@@ -12,13 +12,13 @@ import pytest
 
 from clusterd.cli.root import ROOT
 from clusterd.client import AsyncClient
+from clusterd.web.offered.table import api_commands
 from clusterd.web.worker.job import Job
 from clusterd.web.worker.messages import Order
 from clusterd.web.worker.workflows import run_workflow
 from guests.admin.session import Session
 from guests.config.guest_file import guest_path
 from guests.web.dialogs import DIALOGS
-from guests.web.workflows import WORKFLOWS
 from tests.clusterd.conftest import ServedNode, serve  # noqa: F401
 from tests.clusterd.web.browser import FakeUsers
 
@@ -27,10 +27,11 @@ from tests.clusterd.web.browser import FakeUsers
 def node(serve: Callable[..., ServedNode], monkeypatch: pytest.MonkeyPatch) -> ServedNode:  # noqa: F811
     served = serve(users=FakeUsers())
     monkeypatch.setenv("CLUSTERD_SOCKET", served.path)
+    monkeypatch.setattr("sys.stdin", None)  # the worker replaces it
     return served
 
 
-async def test_every_dialog_has_a_workflow(node: ServedNode) -> None:
+async def test_every_dialog_has_only_fields_that_its_command_has(node: ServedNode) -> None:
     owners = json.dumps({"ids": {"100": {"node": "n1", "type": "qemu"}}})
     node.backend.special = lambda name: {"name": name, "text": owners}
     request: Any = SimpleNamespace(query_params={"ID": "100"})
@@ -39,7 +40,9 @@ async def test_every_dialog_has_a_workflow(node: ServedNode) -> None:
         await client.put(guest_path("n1", 100), b"memory: 32\n")
         status = await client.status()
         dialogs = [await build(request, client, status) for build in DIALOGS.values()]
-    assert sorted(dialog.command for dialog in dialogs) == sorted(WORKFLOWS)
+    for name, dialog in zip(DIALOGS, dialogs, strict=True):
+        assert name == dialog.command.replace(" ", "-")  # or the command would also have a plain form
+        assert {field.name for field in dialog.fields} <= dialog.offered.parameters.keys()
 
 
 def test_a_viewer_cannot_create_a_guest(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
@@ -63,11 +66,11 @@ def test_a_copy_is_only_used_with_consent(
 
     monkeypatch.setattr(Session, "read_guest", read_guest)
     monkeypatch.setattr(Session, "ask", ask)
-    order = Order("guest recover", {"ID": "100", "--from": "n2", "--to": "n1", **consent})
+    order = Order("guest recover", {"ID": "100", "--from": "n2", "--to": "n1", "--yes": "yes", **consent})
     assert (Job(order).run(run_workflow), asked) == (status, confirmed)
 
 
-@pytest.mark.parametrize("command", WORKFLOWS)
+@pytest.mark.parametrize("command", api_commands())
 def test_a_preview_is_refused_if_the_command_has_no_dry_run(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     Job(Order(command, {"ID": "100", "NODE": "n2"}, dry_run=True)).run(run_workflow)
     has_dry_run = any("--dry-run" in option.opts for option in ROOT.find(command).options)

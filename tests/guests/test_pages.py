@@ -63,9 +63,21 @@ def test_a_guest_is_created_with_the_proposed_number_and_destroyed(pages: Pages,
     page.get_by_label("Name").fill("db")
     run_dialog(page, "Create")
     page.get_by_role("link", name="4000 db").click()
-    commands = {"protect": "ha add"} | {word: f"guest {word}" for word in ("replicate", "drain", "shutdown", "destroy")}
-    for dialog, command in commands.items():
-        page.goto(pages.address(f"/change/guest-{dialog}?ID=4000", 3))
+    page.get_by_role("link", name="Change settings").click()  # a plain form
+    page.get_by_label("Settings").fill("cores=3")
+    assert accessibility_faults(page) == []
+    run_dialog(page, "Run")
+    assert site.run("status", 4000)["config"]["cores"] == "3"
+
+    page.get_by_role("link", name="Tasks").click()
+    assert accessibility_faults(page) == []
+    task = page.get_by_role("link", name="guest set 4000 cores=3").get_attribute("href")
+    elsewhere = pages.open(task or "", node=1)
+    expect(elsewhere.get_by_text("The log is on n3")).to_be_visible()
+    assert accessibility_faults(elsewhere) == []
+
+    for command in ("ha add", "guest replicate", "guest drain", "guest shutdown", "guest destroy"):
+        page.goto(pages.address(f"/change/{command.replace(' ', '-')}?ID=4000", 3))
         expect(page.get_by_text(f"clusterctl {command}")).to_be_visible()
     page.get_by_role("checkbox").check()
     run_dialog(page, "Destroy")

@@ -25,6 +25,8 @@ SOCKET, MOUNT, PVE2 = (
     for column in (1, 2, 3)
 )
 """Operation -> the right that it needs."""
+COMMANDS = {words: row[0] for row in _table("Commands in the API")[1:] for words in re.findall(r"`(.+?)`", row[1])}
+"""An offered command -> the right that it needs."""
 
 
 def is_allowed(role: str, right: str, kind: str = "ordinary") -> bool:

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from contextlib import nullcontext
 
+from typing_extensions import TypedDict
+
 from clusterd.admin.node import node_guests
 from clusterd.admin.node.node_guests import GuestOutcome, describe_ways_out
 from clusterd.admin.shared.node_lookup import find_node
-from clusterd.admin.shared.report import Changes, Recorder, Report
+from clusterd.admin.shared.report import Recorder, Report
 from clusterd.client import Client
 from clusterd.paths import maintenance_path, node_folder
 from clusterd.text import label_list
@@ -19,12 +21,19 @@ from clusterd.text import label_list
 _TEXT = b"This node receives no guests until `clusterctl node maintenance NAME off`.\n"
 
 
-class Maintenance(Changes):
-    """A node after its maintenance has begun or ended, and the outcome for each guest that had to move."""
+class Maintenance(TypedDict):
+    """A node after its maintenance has begun or ended, and the outcome for each guest that had to move.
+
+    changed: what was changed, or would be; empty if nothing was left to do.
+    """
 
     node: str
     maintenance: bool
     guests: list[GuestOutcome]
+    changed: list[str]
+    dry_run: bool
+    steps: list[str]
+    warnings: list[str]
 
 
 def set_maintenance(client: Client, wanted: str, *, on: bool, dry_run: bool, report: Report) -> Maintenance:

@@ -9,12 +9,14 @@ import click
 from clusterd.admin.shared.summaries import describe_certificates, describe_reload
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.output import write_stderr
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import NEW_FILE
 
 
+@offered_to_dialogs()
 @command
 @options.dry_run
 def rotate(ui: Terminal, dry_run: bool) -> None:
@@ -60,6 +62,7 @@ def identity(ui: Terminal, config: str | None, dry_run: bool) -> None:
     ui.print_answer(result, lambda: result["identity"] or result["changed"][0])
 
 
+@offered_to_dialogs("--new-authority", "--ssh", "--yes")
 @command
 @click.option("--force", is_flag=True, help="renew this node's certificate even if it is not due")
 @click.option("--new-authority", is_flag=True, help="also replace the CA and all certificates")

@@ -11,6 +11,7 @@ from clusterd.auth.credentials import Role
 from clusterd.cli import options
 from clusterd.cli.access.users import NAME, print_change, role_option
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from clusterd.text import printable
@@ -24,6 +25,7 @@ def _parse_days(text: str) -> float:
     return parse_lifetime(text)
 
 
+@offered_to_dialogs()
 @command
 @_token
 @role_option
@@ -74,6 +76,7 @@ def list_(ui: Terminal) -> None:
     ui.print_answer({"tokens": tokens}, human)
 
 
+@offered_to_dialogs()
 @command
 @_token
 @options.dry_run

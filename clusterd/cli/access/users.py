@@ -13,6 +13,7 @@ from clusterd.auth.credentials import Role
 from clusterd.cli import options
 from clusterd.cli.access.new_password import read_new_password
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.steps import is_interactive, read_code
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, one_of
@@ -43,6 +44,7 @@ _user = argument("name", "name of the user", NAME)
 _password_file = options.secret_file("password", "the password")
 
 
+@offered_to_dialogs()
 @command
 @_user
 @role_option
@@ -81,6 +83,7 @@ def list_(ui: Terminal) -> None:
     ui.print_answer({"users": users}, human)
 
 
+@offered_to_dialogs()
 @command
 @_user
 @_password_file
@@ -114,6 +117,7 @@ def enable_totp(ui: Terminal, name: str, dry_run: bool) -> None:
     print_change(ui, result, f"{name} already has a second factor; nothing was changed; {replace}")
 
 
+@offered_to_dialogs()
 @command
 @_user
 @options.dry_run
@@ -130,6 +134,7 @@ def reset_totp(ui: Terminal, name: str, dry_run: bool) -> None:
     print_change(ui, result, f"{name} already has no second factor; nothing was changed")
 
 
+@offered_to_dialogs()
 @command
 @_user
 @options.dry_run

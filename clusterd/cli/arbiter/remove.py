@@ -5,11 +5,13 @@ from __future__ import annotations
 from clusterd.cli import options
 from clusterd.cli.arbiter.setup import print_result
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.text import printable
 
 
+@offered_to_dialogs()
 @command
 @options.yes
 @options.dry_run

@@ -9,6 +9,7 @@ import click
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.steps import confirm, prompt_secret, read_secret
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, Value, number, one_of
@@ -26,6 +27,7 @@ def _tie_breaker(text: str) -> str:
     return text
 
 
+@offered_to_dialogs("--corosync")
 @command
 @argument("addr", "address of the arbiter's host")
 @options.secret_file("token", "the token")
@@ -78,7 +80,10 @@ def set_up_here(
 
     def read_token() -> str:
         if token_file is not None:
-            return read_secret(token_file)
+            token = read_secret(token_file)
+            if not token:
+                raise UsageError("this arbiter needs a token", "run `clusterd-qnetd invite` on its host")
+            return token
         prompt = f"Token from `clusterd-qnetd invite` on {arbiter.host} (for corosync-qnetd, see --corosync)"
         return prompt_secret(prompt, f"clusterctl arbiter setup {arbiter.host} --token-file")
 

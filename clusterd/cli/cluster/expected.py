@@ -6,10 +6,12 @@ from clusterd.admin.cluster.expected import set_expected
 from clusterd.cli import options
 from clusterd.cli.cluster.status import verdict_line
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import number
 
 
+@offered_to_dialogs()
 @command
 @argument("votes", "number of votes, 1 or more", number(1, 0xFFFFFFFF), metavar="N")
 @options.dry_run

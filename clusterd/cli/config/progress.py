@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from clusterd.admin.shared.summaries import describe_effect
-from clusterd.cli.output import styled, write
+from clusterd.cli.output import write
 from clusterd.cli.terminal import Terminal
 from clusterd.client import ClientError
 from clusterd.text import printable
@@ -39,8 +39,7 @@ def run_change(ui: Terminal, workflow: Callable[..., Reconfigured]) -> None:
     """Run a workflow of clusterd/admin/shared/config_change.py with a client and a report, and print its result."""
     with ui.client() as client:
         result = workflow(client, report=ChangeProgress(ui))
-    if ui.json:
-        ui.print_json(result)
+    ui.print_answer(result, lambda: None)
 
 
 class ChangeProgress:
@@ -59,7 +58,7 @@ class ChangeProgress:
         self._ui.print_note(sentence)
 
     def show_diff(self, lines: list[str]) -> None:
-        self.note("\n".join(styled(printable(line), {"+": "32", "-": "31"}.get(line[:1], "2")) for line in lines))
+        self._ui.print_diff(lines)
 
     def show_effect(self, preview: Reloaded) -> None:
         self.note(describe_effect(preview))

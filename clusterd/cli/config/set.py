@@ -11,11 +11,13 @@ from clusterd.cli import options
 from clusterd.cli.config.get import complete_key
 from clusterd.cli.config.progress import confirmed_change, run_change
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 from clusterd.client import UsageError
 
 
+@offered_to_dialogs()
 @command
 @argument("key", "SECTION.KEY, such as totem.token", Value(names.config_key, complete_key))
 @argument("value", "new value; totem.token is in milliseconds", required=False)

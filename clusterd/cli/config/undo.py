@@ -5,9 +5,11 @@ from __future__ import annotations
 from clusterd.admin.shared.summaries import describe_undo
 from clusterd.cli import options
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 
 
+@offered_to_dialogs()
 @command
 @options.dry_run
 def undo(ui: Terminal, dry_run: bool) -> None:

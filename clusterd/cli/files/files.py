@@ -15,6 +15,7 @@ import click
 from clusterd.admin.files import changes, search
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.output import print_error
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import LOCAL_FILE, REVISION, TREE_PATH
@@ -134,6 +135,7 @@ def _render(entries: list[Entry]) -> Any:
     return render.entries(entries) if entries else "empty"
 
 
+@offered_to_dialogs()
 @command
 @path_argument
 @click.option("-r", "--recursive", is_flag=True, help="remove a directory and its contents")
@@ -149,6 +151,7 @@ def rm(
     ui.print_answer(changed, lambda: f"{printable(changed['path'])}  removed at revision {changed['revision']}")
 
 
+@offered_to_dialogs()
 @command
 @path_argument
 @click.option("-p", "--parents", is_flag=True, help="also create missing parents; no error if PATH exists")
@@ -161,6 +164,7 @@ def mkdir(ui: Terminal, path: str, parents: bool, timeout: float, operation_id: 
     ui.print_answer(changed, lambda: f"{printable(changed['path'])}  created at revision {changed['revision']}")
 
 
+@offered_to_dialogs()
 @command
 @argument("source", _PATH_HELP, TREE_PATH, metavar="FROM")
 @argument("target", "new path", TREE_PATH, metavar="TO")

@@ -8,6 +8,7 @@ import click
 
 from clusterd.cli.declare import command
 from clusterd.cli.files.files import optional_path, path_argument
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import REVISION, number
 from clusterd.client import UsageError
@@ -36,6 +37,7 @@ def log(ui: Terminal, path: str, limit: int) -> None:
     ui.print_answer(result, human)
 
 
+@offered_to_dialogs()
 @command
 @path_argument
 @click.option("--revision", metavar="R", type=REVISION, help="the older version; default: before the latest change")
@@ -51,9 +53,13 @@ def diff(ui: Terminal, path: str, revision: int | None, to: int | None) -> None:
         raise UsageError("--to requires --revision", "clusterctl fs diff --help")
     with ui.client() as client:
         result = compare_versions(client, path, revision, to)
-    ui.print_answer(result, lambda: format_differences(result))
+    if ui.is_remote:  # a page colors the lines
+        ui.print_diff(format_differences(result).splitlines())
+    else:
+        ui.print_answer(result, lambda: format_differences(result))
 
 
+@offered_to_dialogs()
 @command
 @path_argument
 @click.option("--revision", metavar="R", type=REVISION, help="the version to restore; see `fs log`")

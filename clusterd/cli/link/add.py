@@ -17,10 +17,12 @@ from clusterd.cli.link.link_options import (
     port_parameter,
     priority_parameter,
 )
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value
 
 
+@offered_to_dialogs()
 @command
 @link_parameter
 @addresses_parameter

@@ -8,9 +8,11 @@ from clusterd.cli import options
 from clusterd.cli.config.progress import confirmed_change, run_change
 from clusterd.cli.declare import command
 from clusterd.cli.link.link_options import link_parameter
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 
 
+@offered_to_dialogs()
 @command
 @link_parameter
 @options.dry_run

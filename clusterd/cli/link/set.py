@@ -14,9 +14,11 @@ from clusterd.cli.link.link_options import (
     port_parameter,
     priority_parameter,
 )
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 
 
+@offered_to_dialogs()
 @command
 @link_parameter
 @addresses_parameter

@@ -12,6 +12,7 @@ from clusterd.cli import options
 from clusterd.cli.access.new_password import read_new_password
 from clusterd.cli.cluster.join import wrap_fingerprint
 from clusterd.cli.declare import command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import Value, number
 from clusterd.text import parse_duration
@@ -72,6 +73,7 @@ def info(ui: Terminal, address: str | None, port: int | None) -> None:
     ui.print_answer(result, lambda: "\n".join(lines))
 
 
+@offered_to_dialogs("--remove")
 @command
 @options.secret_file("password", "the cluster password")
 @click.option("--remove", is_flag=True, help="remove the password, leaving only one-time tokens")

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
-from clusterd.cli.output import print_error
+from clusterd.cli.offer import offered
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, one_of
 
 
+@offered("clusterd.admin.node.maintenance:Maintenance", is_long=True)
 @command
 @argument("node", "name, id or address of the node", MEMBER)
 @argument("state", "on or off", one_of("on", "off"), metavar="on|off")
@@ -27,8 +28,7 @@ def maintenance(ui: Terminal, node: str, state: str, dry_run: bool) -> int:
 
     with ui.client() as client:
         result = set_maintenance(client, node, on=state == "on", dry_run=dry_run, report=ui)
-    if ui.json:
-        ui.print_json(result)
+    ui.print_answer(result, lambda: None)
     if remaining := describe_remaining(result):
-        print_error(adapt_commands(ui, remaining))
+        ui.print_failure(adapt_commands(ui, remaining))
     return int(bool(remaining))

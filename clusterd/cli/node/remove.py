@@ -7,11 +7,13 @@ import click
 from clusterd.admin.shared.summaries import describe_removal
 from clusterd.cli import options
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.steps import confirm
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER
 
 
+@offered_to_dialogs()
 @command
 @argument("node", "name, id or address of the node", MEMBER)
 @click.option("--leave", "even_online", is_flag=True, help="remove the node even if it is online, and stop its daemon")

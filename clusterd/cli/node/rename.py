@@ -11,11 +11,13 @@ from clusterd.cli import options
 from clusterd.cli.config.progress import run_change
 from clusterd.cli.declare import argument, command
 from clusterd.cli.node.set import node_argument
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, Value
 from clusterd.client import UsageError
 
 
+@offered_to_dialogs()
 @command
 @node_argument
 @argument("new", "new name of the node", Value(names.node_name))
@@ -31,6 +33,7 @@ def rename(ui: Terminal, node: str, new: str, dry_run: bool) -> None:
     run_change(ui, partial(rename_node, wanted=node, new=new, dry_run=dry_run))
 
 
+@offered_to_dialogs("NEW", "--node")
 @command
 @argument("new", "new name of the node", Value(names.node_name), required=False)
 @click.option("--cluster", metavar="NEW", type=Value(names.cluster_name), help="new name of the cluster")

@@ -10,6 +10,7 @@ from clusterd.admin.shared import names
 from clusterd.cli import options
 from clusterd.cli.config.progress import confirmed_change, run_change
 from clusterd.cli.declare import argument, command
+from clusterd.cli.offer import offered_to_dialogs
 from clusterd.cli.terminal import Terminal
 from clusterd.cli.values import MEMBER, Value, number
 from clusterd.client import UsageError
@@ -17,6 +18,7 @@ from clusterd.client import UsageError
 node_argument = argument("node", "name, id or address of the node", MEMBER)
 
 
+@offered_to_dialogs()
 @command
 @node_argument
 @click.option("--votes", metavar="V", type=number(0, 65535), help="number of votes, 0 or more")

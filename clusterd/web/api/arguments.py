@@ -62,6 +62,13 @@ def read_key(request: Request) -> str | None:
     return ident
 
 
+def refuse_key(request: Request) -> None:
+    """Raise UsageError if a request has the header Idempotency-Key. Its sender would rely on it."""
+    if KEY in request.headers:
+        text = "Idempotency-Key: this operation does not support it"
+        raise UsageError(text, "nothing was changed; send the request without that header", parameter="Idempotency-Key")
+
+
 def parse_query(operation: Operation, query: Mapping[str, list[str]], fixed: Mapping[str, str]) -> dict[str, Any]:
     """Parse an operation's arguments from the query parameters. Raises UsageError if they are invalid.
 

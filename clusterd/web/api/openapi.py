@@ -1,4 +1,4 @@
-"""Describes the HTTP API in OpenAPI 3.1 format, using the types of the daemon's socket operations."""
+"""Describes the HTTP API in OpenAPI 3.1 format, from the types of the socket's operations and of the commands."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ import json
 from functools import cache
 
 from clusterd import __version__
-from clusterd.control.codes import CONTRACT, EXIT_STATUS
+from clusterd.control.codes import EXIT_STATUS
 from clusterd.control.requests import OPERATIONS
 from clusterd.control.requests.base import Operation
 from clusterd.control.requests.files import Cat, List, Put, Remove, WatchFiles
 from clusterd.web.api.arguments import has_ident
+from clusterd.web.api.commands import method_of, path_of
 from clusterd.web.api.schemas import Schema, Schemas
+from clusterd.web.api.version import BASE
+from clusterd.web.offered.parameters import CONFIRM, DRY_RUN
+from clusterd.web.offered.table import Offered, api_commands
 
-BASE = f"/api/v{CONTRACT}"
 _TAG = '^(W/)?"[0-9]{1,19}"$'
 _BINARY = {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}}
 _ERRORS = {
@@ -26,6 +29,7 @@ _ERRORS = {
             "hint": {"type": "string", "description": 'What to do next, or "".'},
             "node": {"type": ["integer", "null"], "description": "The ID of the node that answered."},
             "operation_id": {"type": "string", "description": "Send this as Idempotency-Key when you retry."},
+            "parameter": {"type": "string", "description": "The name of the parameter that is wrong."},
         },
         "required": ["code", "message", "hint", "node"],
     },
@@ -34,6 +38,15 @@ _ERRORS = {
         "properties": {"error": {"$ref": "#/components/schemas/Error"}},
         "required": ["error"],
     },
+}
+_ACCEPTED = {
+    "type": "object",
+    "description": "A task that has been queued.",
+    "properties": {
+        "id": {"type": "string", "description": "The task's ID."},
+        "address": {"type": "string", "description": "The path at which every node answers with the task's state."},
+    },
+    "required": ["id", "address"],
 }
 _HEADERS = {
     "Idempotency-Key": "A UUID that you choose. Repeating a request with the same key has no further effect.",
@@ -52,11 +65,14 @@ def document() -> bytes:
 def describe() -> Schema:
     """Build the OpenAPI description of all operations that HTTP clients can call."""
     offered = [operation for operation in OPERATIONS.values() if operation.http]
-    schemas = Schemas([*offered, List.operation])
+    commands = api_commands()
+    schemas = Schemas([*offered, List.operation], {words: command.result_type for words, command in commands.items()})
     paths: dict[str, Schema] = {}
     for operation in offered:
         method, path = operation.http.split()
         paths.setdefault(path, {})[method.lower()] = _describe_operation(operation, schemas)
+    for command in commands.values():
+        paths[path_of(command)] = {method_of(command).lower(): _describe_command(command, schemas)}
     return {
         "openapi": "3.1.0",
         "info": {
@@ -68,7 +84,7 @@ def describe() -> Schema:
         "security": [{"token": []}, {"session": []}],
         "paths": paths,
         "components": {
-            "schemas": {**schemas.used_by(paths), **_ERRORS},
+            "schemas": {**schemas.used_by(paths), **_ERRORS, "Accepted": _ACCEPTED},
             "securitySchemes": {
                 "token": {"type": "http", "scheme": "bearer", "description": "An API token: NAME:SECRET"},
                 "session": {"type": "apiKey", "in": "cookie", "name": "__Host-clusterd"},
@@ -117,6 +133,43 @@ def _describe_operation(operation: Operation, schemas: Schemas) -> Schema:
             "content": {"application/json": {"schema": arguments}},
         }
     return {**described, "parameters": parameters}
+
+
+def _describe_command(command: Offered, schemas: Schemas) -> Schema:
+    described: Schema = {
+        "operationId": command.words.replace(" ", "_").replace("-", "_"),
+        "summary": command.summary,
+        "description": "\n\n".join([*command.notes, f"The same as `clusterctl {command.words}`."]),
+        "x-permission": "viewer" if command.offer.kind == "view" else "admin",
+    }
+    result = schemas.command_result(command.words)
+    properties = {
+        parameter.name: {**parameter.schema, "description": parameter.help[:1].upper() + parameter.help[1:] + "."}
+        for parameter in command.parameters.values()
+    }
+    required = [parameter.name for parameter in command.parameters.values() if parameter.is_required]
+
+    if command.offer.kind != "task":
+        success = {"description": "Done.", "content": {"application/json": {"schema": result}}}
+        parameters = [_parameter("query", name, schema, name in required) for name, schema in properties.items()]
+        return {**described, "parameters": parameters, "responses": {"200": success, "default": _error()}}
+
+    confirmation = command.offer.confirmation
+    if confirmation and confirmation.is_needed is None and DRY_RUN not in command.parameters:
+        required.append(command.parameters[CONFIRM].name)
+    body = {"type": "object", "properties": properties, "required": required, "additionalProperties": False}
+    accepted = {
+        "description": "The task is queued. Once it has succeeded, its field `result` is as in x-result.",
+        "headers": {"Location": {"description": "The task's address.", "schema": {"type": "string"}}},
+        "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Accepted"}}},
+        "x-result": result,
+    }
+    return {
+        **described,
+        "parameters": [],
+        "requestBody": {"required": bool(required), "content": {"application/json": {"schema": body}}},
+        "responses": {"202": accepted, "default": _error()},
+    }
 
 
 def _conditions(create: bool = False) -> list[Schema]:

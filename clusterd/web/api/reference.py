@@ -12,8 +12,9 @@ from starlette.requests import Request
 
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
-from clusterd.web.api.openapi import BASE, document
+from clusterd.web.api.openapi import document
 from clusterd.web.api.schemas import Schema
+from clusterd.web.api.version import BASE
 
 _VALUES = {
     "votes": 3,
@@ -24,6 +25,17 @@ _VALUES = {
     "data": "...",
     "on": True,
     "parts": [{"op": "rm", "path": "notes/today"}],
+    "vmid": 100,
+    "new": 101,
+    "node": "hp2",
+    "from": "hp1",
+    "state": "on",
+    "storage": "local",
+    "image": "local:import/debian.qcow2",
+    "backup": "local:backup/vm-100-20261224T020000Z",
+    "disk": "scsi0",
+    "size": "+10G",
+    "confirm": True,
 }
 """Field -> its value in the examples."""
 _PATHS = {
@@ -31,9 +43,12 @@ _PATHS = {
     "/leases/{name}": "/leases/backup",
     "/outcomes/{operation_id}": "/outcomes/8e03978e40d543e8bc936fb9c6ea5e4f",
     "/special/{name}": "/special/.members",
+    "/tasks/{id}": "/tasks/1-5c0e9a41b7d2",
+    "/commands/guest/status": "/commands/guest/status?vmid=100",
+    "/commands/guest/log": "/commands/guest/log?vmid=100",
     "/values/{key}": "/values/load",
 }
-"""Path with an argument -> the same path in the examples."""
+"""Path that needs an argument -> the same path in the examples."""
 
 
 class Field(NamedTuple):
@@ -52,6 +67,7 @@ class Field(NamedTuple):
 class Entry(NamedTuple):
     """One operation on the API reference page.
 
+    is_task: True if the operation starts a task. `result` is then that task's result.
     options: the options of an example curl command that calls the operation.
     example: the URL path for that command.
     """
@@ -62,6 +78,7 @@ class Entry(NamedTuple):
     permission: str
     arguments: list[Field]
     result: Field
+    is_task: bool
     options: str
     example: str
 
@@ -96,11 +113,13 @@ def _entry(method: str, path: str, operation: Schema) -> Entry:
     body = operation.get("requestBody", {}).get("content", {}).get("application/json", {}).get("schema")
     if body is not None:
         arguments += _fields(body)
-    success = operation["responses"]["200"]
-    shape = success.get("x-event") or success["content"]["application/json"]["schema"]
+    is_task = "202" in operation["responses"]
+    success = operation["responses"]["202" if is_task else "200"]
+    shape = success.get("x-event") or success.get("x-result") or success["content"]["application/json"]["schema"]
     result = _field("", shape, True)
     about = operation["summary"], operation["x-permission"]
-    return Entry(method, path, *about, arguments, result, _example(method, path, body), _PATHS.get(path, path))
+    options = _example(method, path, body)
+    return Entry(method, path, *about, arguments, result, is_task, options, _PATHS.get(path, path))
 
 
 def _fields(schema: Schema) -> Iterator[Field]:
@@ -139,5 +158,5 @@ def _example(method: str, path: str, body: Schema | None) -> str:
     options = [] if method == "GET" else ["-X", method]
     needed = body.get("required", []) if body is not None else []
     if needed:
-        options += ["--json", json.dumps({name: _VALUES[name] for name in needed})]
+        options += ["--json", json.dumps({name: _VALUES.get(name, "...") for name in needed})]
     return "".join(f"{shlex.quote(option)} " for option in options)

@@ -3,6 +3,7 @@
 GET /api                      the versions of the API
 GET /api/v1/openapi.json      the description of all operations, for programs
     /api/v1/...               the operations that declare `http` (clusterd/control/requests/)
+    /api/v1/commands/...      the offered commands (commands.py)
 """
 
 from __future__ import annotations
@@ -21,13 +22,24 @@ from clusterd.control.codes import CONTRACT
 from clusterd.control.requests import OPERATIONS
 from clusterd.control.requests.base import Operation
 from clusterd.control.requests.files import Cat, Put, Remove
-from clusterd.web.api import files
-from clusterd.web.api.arguments import decode_data, encode_data, has_ident, parse_query, read_key, read_path, read_query
+from clusterd.web.api import commands, files
+from clusterd.web.api.arguments import (
+    decode_data,
+    encode_data,
+    has_ident,
+    parse_query,
+    read_key,
+    read_path,
+    read_query,
+    refuse_key,
+)
 from clusterd.web.api.body import Body
 from clusterd.web.api.gateway import Gateway, connect
-from clusterd.web.api.openapi import BASE, document
+from clusterd.web.api.openapi import document
 from clusterd.web.api.refusals import HEADERS, Refusal, error_response, no_such_path, status_of, wrong_method
 from clusterd.web.api.streams import open_stream
+from clusterd.web.api.version import BASE
+from clusterd.web.commands import Commands
 
 Methods = dict[str, Operation]
 """Method -> operation, for one path."""
@@ -68,10 +80,12 @@ class ApiRoute(BaseRoute):
     This is a custom route, because Starlette's routes would drop a newline at the end of a file name.
 
     socket: the path of the daemon's socket.
+    runner: runs the offered commands.
     """
 
-    def __init__(self, socket: str) -> None:
+    def __init__(self, socket: str, runner: Commands) -> None:
         self._socket = socket
+        self._runner = runner
         self._streams = Counter[str]()
 
     def matches(self, scope: Scope) -> tuple[Match, Scope]:
@@ -99,8 +113,15 @@ class ApiRoute(BaseRoute):
         if path in ("/api", "/api/", BASE, f"{BASE}/openapi.json"):
             _allow(request, ["GET"])
             return _describe(path)
+
+        if path.startswith(BASE) and (offered := commands.find_command(path.removeprefix(BASE))):
+            _allow(request, [commands.method_of(offered)])
+            async with await connect(self._socket, request) as cluster:
+                return await commands.call(request, cluster, offered, body, self._runner)
+
         target = _find(path, request)
         if target.operation.stream:
+            refuse_key(request)
             return await open_stream(self._socket, request, target.operation, self._streams)
         async with await connect(self._socket, request) as cluster:
             return await _call(request, cluster, target, body)
@@ -119,6 +140,8 @@ async def _call(request: Request, cluster: Gateway, target: Target, body: Body) 
     operation, fixed = target
     if operation.permission in ("write", "owner"):
         (await cluster.connect()).check_change({})  # before the body is read
+    if not has_ident(operation):
+        refuse_key(request)
     if operation is Cat.operation:
         return await files.read(request, cluster, fixed["path"])
     if operation is Put.operation:
@@ -126,8 +149,6 @@ async def _call(request: Request, cluster: Gateway, target: Target, body: Body) 
     if operation is Remove.operation:
         return await files.remove(request, cluster, fixed["path"])
     ident, query = read_key(request), read_query(request)
-    if ident is not None and not has_ident(operation):
-        raise UsageError("Idempotency-Key: this operation does not support it")
     if operation.http.startswith(("GET", "DELETE")):
         arguments = parse_query(operation, query, fixed)
     elif query:

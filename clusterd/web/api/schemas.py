@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import copy
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Literal
 
 from pydantic import TypeAdapter
@@ -45,18 +45,20 @@ class _Generator(GenerateJsonSchema):
 
 
 class Schemas:
-    """The JSON schemas of a set of operations.
+    """The JSON schemas of a set of operations, and of the results of a set of commands.
 
     components: the schemas of all referenced types, by name.
     """
 
-    def __init__(self, operations: Sequence[Operation]) -> None:
+    def __init__(self, operations: Sequence[Operation], commands: Mapping[str, Any]) -> None:
+        """commands: the words of each command -> the type of its result."""
         mode: Literal["validation"] = "validation"
         inputs = [
             ((operation.name, kind), mode, TypeAdapter(shape))
             for operation in operations
             for kind, shape in (("arguments", operation.request), ("result", operation.shape))
         ]
+        inputs += [((words, "command"), mode, TypeAdapter(shape)) for words, shape in commands.items()]
         found, shared = TypeAdapter.json_schemas(
             inputs, ref_template=f"{_REFERENCE}{{model}}", schema_generator=_Generator
         )
@@ -69,6 +71,9 @@ class Schemas:
 
     def result(self, operation: Operation) -> Schema:
         return self._found[operation.name, "result"]
+
+    def command_result(self, words: str) -> Schema:
+        return self._found[words, "command"]
 
     def arguments(self, operation: Operation) -> Schema:
         """Return a copy of an operation's argument schema. Omit the operation id unless it is part of the path."""

@@ -13,7 +13,10 @@ from starlette.requests import Request
 from clusterd.client import AsyncClient
 from clusterd.control.responses.status import Status
 from clusterd.web.measurements import Targets
-from clusterd.web.worker.messages import Order
+from clusterd.web.offered.command_line import format_line
+from clusterd.web.offered.parameters import CONFIRM
+from clusterd.web.offered.table import Offered, find_offered
+from clusterd.web.worker.messages import Given, Order
 
 
 class Choice(NamedTuple):
@@ -59,13 +62,17 @@ class Field:
     key: str = ""
 
     @property
-    def is_option(self) -> bool:
-        return self.name.startswith("--")
+    def words(self) -> list[str]:
+        """The values in a field of the type `words`. Quotes work as in a shell."""
+        try:
+            return shlex.split(self.value)
+        except ValueError:  # a quote that is not closed
+            return self.value.split()
 
 
 @dataclass(frozen=True, slots=True)
 class Dialog:
-    """A form for one command, whose workflow is in clusterd/web/worker/workflows.py or, for guests, guests/web/.
+    """A form for one command, which must be offered (clusterd/cli/offer.py).
 
     command:       the command's name, such as `link add`.
     text:          what the command does and what to consider before running it.
@@ -78,7 +85,6 @@ class Dialog:
     needs_quorum:  the command fails without quorum.
     previews:      the command has the option --dry-run, whose output is shown while the form is filled in.
     repeatable:    the command has the option --id. If its outcome is unknown, the user can retry with the same id.
-    unlimited:     the command may run for hours.
     """
 
     command: str
@@ -95,7 +101,6 @@ class Dialog:
     promise: str = ""
     promised: bool = False
     repeatable: bool = False
-    unlimited: bool = False
 
     def filled(self, form: Mapping[str, str], submitted: bool) -> Dialog:
         """Return a copy of the dialog, filled in with the values from a form.
@@ -133,30 +138,32 @@ class Dialog:
     @property
     def line(self) -> str:
         """The equivalent command line for a terminal. It omits secrets, because the command prompts for them."""
-        return shlex.join(("clusterctl", *self.words()))
+        return format_line(self.offered, self._given)
 
     @property
-    def _given(self) -> list[Field]:
-        """The fields that the command line contains."""
-        return [field for field in self.fields if field.value not in ("", field.present) and field.type != "secret"]
+    def offered(self) -> Offered:
+        return find_offered(self.command)
 
-    def words(self) -> list[str]:
-        """Return the arguments of `clusterctl` without secrets."""
-        arguments = [
-            word
-            for field in self._given
-            if not field.is_option
-            for word in (field.value.split() if field.type == "words" else [field.value])
-        ]
-        options = []
-        for field in self._given:
-            if field.is_option and field.type == "checkbox":
-                options.append(field.name)
-            elif field.is_option:
-                options += [f"{field.name}={field.value}"] if field.value.startswith("-") else [field.name, field.value]
-        if any(word.startswith("-") for word in arguments):  # these would be read as options
-            return [*self.command.split(), *options, "--", *arguments]
-        return [*self.command.split(), *arguments, *options]
+    @property
+    def guest(self) -> int | None:
+        """The ID of the guest that the dialog is about, or None."""
+        text = next((field.value for field in self.fields if field.name == "ID"), "")
+        is_id = text.isascii() and text.isdigit() and len(text) < 10
+        return int(text) or None if is_id else None
+
+    @property
+    def _given(self) -> Given:
+        """The values that the command line contains."""
+        return {
+            field.name: field.words if field.type == "words" else field.value
+            for field in self.fields
+            if field.value not in ("", field.present) and field.type != "secret"
+        }
+
+    def _has_secret(self, field: Field) -> bool:
+        parameter = self.offered.parameters.get(field.name)
+        is_masked = parameter is not None and any(parameter.kind.mask(word) != word for word in field.words)
+        return field.type == "secret" or is_masked
 
     def address(self, path: str, query: Mapping[str, str]) -> str:
         """Return the URL that reopens the dialog with the same values, except secrets.
@@ -165,13 +172,15 @@ class Dialog:
         """
         values = {**query, **{field.name: field.value for field in self.fields}}
         for field in self.fields:
-            if field.type == "secret":
+            if self._has_secret(field):
                 del values[field.name]
         return f"{path}?{urlencode(values)}"
 
     def order(self, dry_run: bool, operation_id: str = "") -> Order:
-        """Return the request for a worker process."""
-        values = {field.name: field.value for field in self._given}
+        """Return the request for a worker process. Unless the form has a field for it, its button confirms."""
+        values = dict(self._given)
+        if CONFIRM in self.offered.parameters and all(field.name != CONFIRM for field in self.fields):
+            values[CONFIRM] = "yes"
         secret = next((field.value for field in self.fields if field.type == "secret"), "")
         return Order(self.command, values, secret, dry_run, operation_id)
 

@@ -100,7 +100,6 @@ async def maintain(request: Request, _: AsyncClient, status: Status) -> Dialog:
         ),
         button="Apply",
         back=f"/nodes/{chosen['name']}" if chosen else "/nodes",
-        unlimited=True,
     )
 
 

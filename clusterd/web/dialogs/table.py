@@ -1,4 +1,4 @@
-"""Lists all dialogs. Each is served at the URL /change/NAME."""
+"""Lists the hand-written dialogs. Each is served at the URL /change/NAME; see also plain.py."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ DIALOGS: Final[dict[str, Build]] = {
     "arbiter": quorum.set_up_arbiter,
     "change-link": network.change,
     "expected": quorum.lower_expected,
-    "maintain-node": nodes.maintain,
+    "node-maintenance": nodes.maintain,
     "remove-arbiter": quorum.remove_arbiter,
     "remove-link": network.remove,
     "remove-node": nodes.remove,

@@ -9,21 +9,17 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from clusterd.client import AsyncClient, ClientError, NotFound
+from clusterd.cli.terminal import Terminal
+from clusterd.client import AsyncClient, ClientError, NotFound, UsageError
 from clusterd.control.responses.status import Status
-from clusterd.web.callers import COOKIE, credential_of
-from clusterd.web.commands import Caller, Commands
+from clusterd.web.commands import Caller, Commands, caller_of
 from clusterd.web.dialogs.dialog import Build, Choice, Dialog
+from clusterd.web.dialogs.plain import find_plain_dialog
 from clusterd.web.measurements import Measurements, NetworkQuality, Targets
+from clusterd.web.offered.command_line import parse_values
 from clusterd.web.pages.outcome import hide_last
 from clusterd.web.render import render
-from clusterd.web.requests import address_of, read_form, while_connected
-
-
-async def caller_of(request: Request, cluster: AsyncClient) -> Caller:
-    """Return the request's user as a Caller, on whose behalf commands can run."""
-    return Caller((await cluster.connect()).user, credential_of(request), address_of(request))
-
+from clusterd.web.requests import read_form, while_connected
 
 _RANKS = {"good": 0, "usable": 1, None: 2, "bad": 3}  # None: not measured yet
 
@@ -42,10 +38,15 @@ def _choose_best(dialog: Dialog, qualities: Mapping[Targets, NetworkQuality]) ->
     return replace(dialog, fields=tuple(fields))
 
 
-class ChangePages:
-    """Answers requests for dialogs and for the output of their commands.
+def _show_error(dialog: Dialog, error: ClientError) -> Mapping[str, Any]:
+    """Return the template variables for a form that was refused. It keeps what the user has typed."""
+    return {"dialog": dialog, "error": error, "preview": None, "refreshed": False, "qualities": {}}
 
-    dialogs: the function that builds each dialog, by dialog name.
+
+class ChangePages:
+    """Answers requests for dialogs.
+
+    dialogs: the function that builds each hand-written dialog, by dialog name.
     """
 
     def __init__(self, commands: Commands, measurements: Measurements, dialogs: Mapping[str, Build]) -> None:
@@ -54,7 +55,8 @@ class ChangePages:
         self._dialogs = dialogs
 
     async def load_dialog(self, request: Request, cluster: AsyncClient, status: Status) -> Mapping[str, Any] | Response:
-        build = self._dialogs.get(request.path_params["name"])
+        name = request.path_params["name"]
+        build = self._dialogs.get(name) or find_plain_dialog(name)
         if build is None:
             raise NotFound("there is no such dialog")
         submitted = request.method == "POST"
@@ -65,6 +67,10 @@ class ChangePages:
         caller = await caller_of(request, cluster)
         if submitted and "run" in form and dialog.may_run:
             (await cluster.connect()).check_change({})
+            try:
+                parse_values(dialog.offered, dialog.order(dry_run=False).values, Terminal())
+            except UsageError as error:
+                return _show_error(dialog, error)
             if dialog.reveals:
                 return await self._reveal(request, status, caller, dialog)
             form_address = dialog.address(request.url.path, request.query_params)
@@ -72,8 +78,11 @@ class ChangePages:
             # With an id, the command would report the refusal of a read-only node as an unknown outcome.
             ident = await cluster.new_operation_id() if dialog.repeatable and status["store"]["writable"] else ""
             order = dialog.order(dry_run=False, operation_id=ident)
-            command = self._commands.start(caller, order, dialog.line, about=about, unlimited=dialog.unlimited)
-            response = RedirectResponse(f"/commands/{command.id}", 303)
+            is_long = dialog.offered.offer.is_long
+            task = await self._commands.start(
+                caller, order, dialog.line, about=about, is_long=is_long, guest=dialog.guest
+            )
+            response = RedirectResponse(f"/tasks/{task.id}", 303)
             hide_last(response, status)
             return response
         # An open page refreshes its other parts with GET requests, which do not contain what the user has typed.
@@ -97,7 +106,7 @@ class ChangePages:
         try:
             answer = await self._commands.ask(caller, dialog.order(dry_run=False))
         except ClientError as error:
-            return {"dialog": dialog, "error": error, "preview": None, "refreshed": False, "qualities": {}}
+            return _show_error(dialog, error)
         shown = {"dialog": dialog, "secret": answer[dialog.reveals], "status": status, "user": caller.name}
         return render(request, "secret.html", {**shown, "may_change": True})
 
@@ -105,22 +114,3 @@ class ChangePages:
         """Return the measured quality of the networks from which the user can choose."""
         choices = [choice for field in dialog.fields for choice in field.choices]
         return await self._measurements.read([choice.targets for choice in choices if choice.targets])
-
-    def show_last_command(self, request: Request) -> Response | None:
-        """Show a command's output to the browser that started it, even if the command has logged the user out."""
-        command = self._commands.find_last(request.path_params["id"], request.cookies.get(COOKIE, ""))
-        if command is None or "x-parts" in request.headers:  # an open page loads itself again
-            return None
-        response = render(request, "last_command.html", {"command": command, "status": None})
-        if command.status is None:
-            response.headers["refresh"] = "1"
-        return response
-
-    async def load_command(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any] | Response:
-        """Show a command's output. On POST, retry a command whose outcome is unknown, with the same operation id."""
-        caller = await caller_of(request, cluster)
-        command = self._commands.find(request.path_params["id"], caller.name)
-        if request.method == "POST" and command.again and command.may_have_happened:
-            command = self._commands.start(caller, command.again, command.line, about=command.about, asked=True)
-            return RedirectResponse(f"/commands/{command.id}", 303)
-        return {"command": command}

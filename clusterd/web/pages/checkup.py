@@ -11,11 +11,10 @@ from typing import Any
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from clusterd.client import AsyncClient
+from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
 from clusterd.health.problems import CHECK_TITLES
-from clusterd.web.commands import Commands
-from clusterd.web.pages.change import caller_of
+from clusterd.web.commands import Commands, caller_of
 from clusterd.web.worker.messages import Order
 
 _ORDER = {"problem": 0, "warning": 1, "ok": 2}
@@ -30,7 +29,7 @@ class CheckPages:
     async def start(self, request: Request, cluster: AsyncClient, _: Status) -> Response:
         (await cluster.connect()).check_change({})
         caller = await caller_of(request, cluster)
-        command = self._commands.start(caller, Order("doctor"), "clusterctl doctor")
+        command = await self._commands.start(caller, Order("doctor"), "clusterctl doctor")
         return RedirectResponse(f"/checks/{command.id}", 303)
 
     async def load(self, request: Request, cluster: AsyncClient, _: Status) -> Mapping[str, Any]:
@@ -38,10 +37,12 @@ class CheckPages:
 
         The findings are None while the checks are still running.
         """
-        command = self._commands.find(request.path_params["id"], (await cluster.connect()).user)
+        command = self._commands.find(request.path_params["id"], await caller_of(request, cluster))
+        if command is None or command.about:
+            raise NotFound("these findings are no longer available", "check the node again")
         if command.status is None:
             return {"command": command, "found": None, "skipped": {}}
-        answer = command.read_result()["checks"]
+        answer = command.read_result().get("checks", [])
         checks = [{**one, "name": CHECK_TITLES.get(one["name"], one["name"])} for one in answer]
         found = sorted((one for one in checks if one["state"]), key=lambda one: _ORDER.get(one["state"], 0))
         return {"command": command, "found": found, "skipped": _group_skipped(checks)}

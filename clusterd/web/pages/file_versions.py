@@ -9,8 +9,7 @@ from starlette.requests import Request
 
 from clusterd.client import AsyncClient, Denied, UsageError
 from clusterd.control.responses.status import Status
-from clusterd.web.commands import Commands
-from clusterd.web.pages.change import caller_of
+from clusterd.web.commands import Commands, caller_of
 from clusterd.web.requests import while_connected
 from clusterd.web.tree_paths import describe_path, fs_command, is_secret, tree_path
 from clusterd.web.worker.messages import Order

@@ -12,9 +12,8 @@ from clusterd.admin.cluster.join_info import format_member
 from clusterd.auth.tokens import token_path
 from clusterd.client import AsyncClient, NotFound
 from clusterd.control.responses.status import Status
-from clusterd.web.commands import Commands
+from clusterd.web.commands import Commands, caller_of
 from clusterd.web.invitations import Invitation, Invitations
-from clusterd.web.pages.change import caller_of
 from clusterd.web.worker.messages import Order
 
 FOLDER = "/invitations"

@@ -14,8 +14,7 @@ from clusterd.control.responses.status import Status
 from clusterd.host.certificate_fields import read_certificate
 from clusterd.paths import AUTHORITY, certificate_path, own_certificate_path
 from clusterd.web.certificate_clients import find_own, read_token_uses
-from clusterd.web.commands import Caller, Commands
-from clusterd.web.pages.change import caller_of
+from clusterd.web.commands import Caller, Commands, caller_of
 from clusterd.web.settings import SettingValue, read_settings
 from clusterd.web.worker.messages import Order
 

@@ -1,28 +1,24 @@
-"""Runs one request in a worker process: checks its values, connects to the daemon, and reports to the page."""
+"""Runs one request in a worker process: connects to the daemon, and reports to the web service."""
 
 from __future__ import annotations
 
 import json
 import os
 import sys
-from collections.abc import Callable, Collection, Iterable, Mapping
-from contextlib import AbstractContextManager, nullcontext, suppress
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any
 
 from clusterd.admin.shared.errors import explain_errors
 from clusterd.auth.audit import find_origin
-from clusterd.client import Client, ClientError, NoQuorum, UsageError
-from clusterd.control.codes import DEFAULT_SOCKET
+from clusterd.client import Client, ClientError, NoQuorum
+from clusterd.control.codes import DEFAULT_SOCKET, TASK_CLIENT
 from clusterd.health.quorum_hint import regain_quorum
 from clusterd.text import printable
 from clusterd.web.worker.messages import MAX_OUTPUT, Order
 
-if TYPE_CHECKING:
-    from clusterd.control.responses.cluster import Reloaded
-
-_T = TypeVar("_T")
-_MAX_SECRET = 128  # characters, as on the command line
+_MAX_PROGRESS = 200  # characters
 _INTERRUPTED = 130
 
 
@@ -50,65 +46,7 @@ class Job:
 
     def connect(self) -> Client:
         """Return a further client with the rights of the page's user, which the caller must close."""
-        return Client(self.socket, name="clusterctl", credential=self.credential, origin=find_origin())
-
-    # -- values ----------------------------------------------------------------------------------------------
-
-    def has(self, name: str) -> bool:
-        return name in self.order.values
-
-    def text(self, name: str) -> str:
-        """Return the value of the named argument or option. Raises UsageError if it is missing."""
-        if not self.has(name):
-            raise UsageError(f"{name} is missing")
-        return self.order.values[name]
-
-    def parse(self, name: str, parse: Callable[[str], _T]) -> _T:
-        """Convert the named argument or option with the function `parse`.
-
-        Raises UsageError if the value is missing, or if `parse` raises ValueError.
-        """
-        text = self.text(name)
-        try:
-            return parse(text)
-        except ValueError as error:
-            raise UsageError(f"{name}: invalid value {text!r}: {error}") from None
-
-    def parse_optional(self, name: str, parse: Callable[[str], _T]) -> _T | None:
-        return self.parse(name, parse) if self.has(name) else None
-
-    def number(self, name: str, low: int, high: int) -> int:
-        """Return the named argument or option as an integer.
-
-        Raises UsageError unless it is a whole number from `low` to `high`.
-        """
-        text = self.text(name)
-        if not (text.isascii() and text.isdigit() and len(text) < 20 and low <= int(text) <= high):
-            raise UsageError(f"{name}: invalid value {text!r}: expected a whole number from {low} to {high}")
-        return int(text)
-
-    def optional_number(self, name: str, low: int, high: int) -> int | None:
-        return self.number(name, low, high) if self.has(name) else None
-
-    def read_secret(self) -> str:
-        """Return the first line of the request's password or token. Raises UsageError if it is too long."""
-        if len(secret := self.order.secret.partition("\n")[0].rstrip("\r")) > _MAX_SECRET:
-            raise UsageError(f"the secret is longer than {_MAX_SECRET} characters")
-        return secret
-
-    def read_new_password(self, names: Collection[str]) -> str:
-        """Return the new password from the request, or "" if there is none. Raises UsageError if it is weak.
-
-        names: words that the strength check treats as easy to guess.
-        """
-        from clusterd.auth.password import find_weakness
-
-        if (secret := self.read_secret()) and (weakness := find_weakness(secret, names)):
-            raise UsageError(weakness, "use several random words or random characters")
-        return secret
-
-    def confirm(self, question: str) -> None:
-        """Do nothing, because the user has already confirmed by pressing the dialog's button."""
+        return Client(self.socket, name=TASK_CLIENT, credential=self.credential, origin=find_origin())
 
     # -- reports ---------------------------------------------------------------------------------------------
 
@@ -127,13 +65,17 @@ class Job:
         for line in lines:
             self._send_line({"+": "added", "-": "removed"}.get(line[:1], "plain"), line)
 
-    def show_effect(self, preview: Reloaded) -> None:
-        from clusterd.admin.shared.summaries import describe_effect
+    def show_progress(self, text: str) -> None:
+        """Show what a long step is doing. Each text replaces the previous one, and does not enter the log."""
+        self._send({"progress": printable(text[:_MAX_PROGRESS])})
 
-        self.note(describe_effect(preview))
+    def show_error(self, error: ClientError) -> None:
+        self._send_line("error", error.summary + (f" ({error.hint})" if error.hint else ""))
+        self._send({"error": error.as_dict()})
 
-    def waiting(self) -> AbstractContextManager[object]:
-        return nullcontext()  # every page shows the countdown
+    def name_guest(self, vmid: int) -> None:
+        """Report the guest that the command has worked on."""
+        self._send({"guest": vmid})
 
     def _send_line(self, kind: str, text: str) -> None:
         if self._room > 0:  # the page would drop further lines, but only after parsing them
@@ -154,8 +96,7 @@ class Job:
                 self._send({"result": workflow(self) or {}})
         except ClientError as error:
             error.hint = self.hint_for(error)
-            self._send_line("error", error.summary + (f" ({error.hint})" if error.hint else ""))
-            self._send({"error": error.as_dict()})
+            self.show_error(error)
             return error.exit_status
         except KeyboardInterrupt as stop:
             self._send_line("error", "interrupted" + "".join(f" ({note})" for note in getattr(stop, "__notes__", ())))

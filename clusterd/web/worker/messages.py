@@ -1,8 +1,8 @@
 """Defines the messages between a web page and its worker process. Each message is one line of JSON.
 
 The worker reads one request (Order) from standard input, which keeps secrets off its command line. It writes any
-number of progress messages {"kind", "text"} to standard output, followed by {"result"} or {"error"}. Its exit status
-is that of the equivalent command.
+number of lines {"kind", "text"} and of {"progress"} to standard output, and then {"result"} or {"error"}. If the result
+is about a guest, {"guest"} names it. The exit status is that of the equivalent command.
 """
 
 from __future__ import annotations
@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 MAX_OUTPUT = 64 * 1024
 """Characters of progress that a page shows."""
 _MARKS = {"ok": "ok  ", "warning": "!!  "}
+Given = Mapping[str, str | list[str]]
+"""The arguments and options of a command, by spelling, such as `NODE` or `--priority`. A flag has any value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,13 +24,13 @@ class Order:
     """A request to a worker process to run one workflow.
 
     workflow:     the name of the equivalent command, such as `link add`.
-    values:       the command's arguments and options by name, such as `NODE` and `--priority`. They are unchecked.
+    values:       the command's arguments and options. They are unchecked.
     secret:       a password or a token.
     operation_id: makes it safe to repeat a change whose outcome is unknown.
     """
 
     workflow: str
-    values: Mapping[str, str] = field(default_factory=dict)
+    values: Given = field(default_factory=dict)
     secret: str = field(default="", repr=False)
     dry_run: bool = False
     operation_id: str = ""

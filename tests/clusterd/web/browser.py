@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable
 
+from starlette.routing import BaseRoute
 from starlette.testclient import TestClient
 
 from clusterd.auth.credentials import WebUser
@@ -12,6 +13,7 @@ from clusterd.client import AsyncClient
 from clusterd.web.app import make_app
 from clusterd.web.callers import COOKIE
 from clusterd.web.changes import Changes
+from clusterd.web.commands import Commands
 from clusterd.web.routes import all_routes
 
 ORIGIN = "https://10.0.0.1:8006"
@@ -20,12 +22,17 @@ ORIGIN = "https://10.0.0.1:8006"
 class FakeUsers:
     """Knows the administrator `admin`, with the ticket "admin:0:signed", and the viewer `anna`."""
 
-    def identify(self, credential: str) -> WebUser | None:
+    def identify(self, credential: str, any_age: bool = False) -> WebUser | None:
         name = credential.partition(":")[0]
         return WebUser(name, "admin" if name == "admin" else "viewer") if name in ("admin", "anna") else None
 
     def extend(self, credential: str) -> str:
         return ""
+
+
+def make_routes(service: AsyncClient, on_admitted: Callable[[str], None] = lambda _: None) -> list[BaseRoute]:
+    changes = Changes(service)
+    return all_routes(service.path, service, changes, Commands(service, changes.notify), on_admitted)
 
 
 class Browser(TestClient):
@@ -37,7 +44,7 @@ class Browser(TestClient):
 
     def __init__(self, path: str, user: str = "admin", on_admitted: Callable[[str], None] = lambda _: None) -> None:
         service = AsyncClient(path, name="clusterd-web")
-        app = make_app(all_routes(path, service, Changes(service), on_admitted), lambda name: name == "hp1")
+        app = make_app(make_routes(service, on_admitted), lambda name: name == "hp1")
         super().__init__(app, ORIGIN, follow_redirects=False, client=("10.0.0.9", 4000))
         if user:
             self.cookies.set(COOKIE, f"{user}:0:signed")

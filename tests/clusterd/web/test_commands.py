@@ -16,10 +16,11 @@ from starlette.types import Message
 from clusterd.client import AsyncClient, UsageError
 from clusterd.web import commands as web_commands
 from clusterd.web.callers import COOKIE
-from clusterd.web.commands import MAX_RUNNING, Caller, Command, Commands
+from clusterd.web.commands import MAX_SHORT, Caller, Command, Commands
 from clusterd.web.pages.login import LoginPage
 from clusterd.web.requests import while_connected
 from clusterd.web.worker.messages import Line, Order
+from tests.harness.waiting import wait_until_async
 
 ONE = "1a-" + "a" * 16
 """The name of a session."""
@@ -39,7 +40,7 @@ class Endless(Commands):
     """Commands that run until they are cancelled. running: the users for whom one runs."""
 
     def __init__(self) -> None:
-        super().__init__("/nowhere", ignore)
+        super().__init__(AsyncClient("/nowhere"), ignore)
         self.running: list[str] = []
         self.changed = asyncio.Event()
 
@@ -56,7 +57,7 @@ class Endless(Commands):
 
 async def test_a_user_with_many_previews_does_not_delay_others():
     commands = Endless()
-    tasks = [asyncio.create_task(commands.run(one, ORDER)) for one in (*[ANNA] * MAX_RUNNING, BERND)]
+    tasks = [asyncio.create_task(commands.run(one, ORDER)) for one in (*[ANNA] * MAX_SHORT, BERND)]
     async with asyncio.timeout(10):
         while "bernd" not in commands.running:
             commands.changed.clear()
@@ -89,7 +90,7 @@ async def test_a_logout_leaves_a_running_command_its_session():
 
     started, renewed, other = (f"anna:{ticket}:signed" for ticket in (f"1a:{ONE}", f"2a:{ONE}", "2a:2a-" + "b" * 16))
     page = LoginPage(Service(), commands, no_names)
-    command = commands.start(Caller("anna", started, ""), ORDER, "")
+    command = await commands.start(Caller("anna", started, ""), ORDER, "")
     (running,) = commands.running_in(started)
     for ticket in (renewed, other):
         await page.log_out(Request({"type": "http", "headers": [(b"cookie", f"{COOKIE}={ticket}".encode())]}))
@@ -107,7 +108,7 @@ async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: 
         async def end_session(self, ticket: str, address: str) -> Any:
             ended.set()
 
-    commands.start(ANNA, ORDER, "")
+    await commands.start(ANNA, ORDER, "")
     request = Request({"type": "http", "headers": [(b"cookie", f"{COOKIE}={ANNA.credential}".encode())]})
     await LoginPage(Service(), commands, no_names).log_out(request)
     await asyncio.wait_for(ended.wait(), 5)
@@ -116,10 +117,10 @@ async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: 
 
 async def test_without_a_session_only_its_own_recent_commands_are_shown():
     commands, ticket = Endless(), f"anna:1a:{ONE}:signed"
-    command = commands.start(Caller("anna", ticket, ""), ORDER, "")
+    command = await commands.start(Caller("anna", ticket, ""), ORDER, "", about={"back": "/"})
     assert commands.find_last(command.id, f"anna:2a:{ONE}:renewed") is command
     assert [commands.find_last(command.id, other) for other in ("", ANNA.credential)] == [None, None]
-    command.started -= web_commands.LAST_SHOWN + 1
+    command.created -= web_commands.LAST_SHOWN + 1
     assert commands.find_last(command.id, ticket) is None
     commands.running_in(ticket)[0].cancel()
 
@@ -129,7 +130,7 @@ async def test_a_command_that_cannot_be_started_has_failed(monkeypatch: pytest.M
         raise OSError(errno.EAGAIN, os.strerror(errno.EAGAIN))
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", refuse)
-    command = await Commands("/nowhere", ignore).run(ANNA, ORDER)
+    command = await Commands(AsyncClient("/nowhere"), ignore).run(ANNA, ORDER)
     assert command.status == 1 and "cannot be started" in command.lines[0].text
 
 
@@ -139,15 +140,10 @@ async def test_a_command_finishes_its_change_when_the_service_stops(monkeypatch:
     monkeypatch.setattr(
         web_commands, "module_command", lambda _: [sys.executable, "-c", script, str(tmp_path / "done")]
     )
-    begun = asyncio.Event()
-
-    async def notify() -> None:
-        begun.set()
-
-    commands = Commands("/nowhere", notify)
-    command = commands.start(ANNA, ORDER, "")
+    commands = Commands(AsyncClient("/nowhere"), ignore)
+    command = await commands.start(ANNA, ORDER, "")
     (running,) = commands.running_in(ANNA.credential)
-    await begun.wait()
+    await wait_until_async(lambda: command.lines)
     running.cancel()
     await asyncio.wait([running])
     assert (tmp_path / "done").exists() and command.status == 0

@@ -38,10 +38,11 @@ async def test_a_dialog_matches_its_command(node: ServedNode, name: str):
     options = {flag: option for option in command.options for flag in option.opts}
     assert {name for name, argument in arguments.items() if argument.required} <= {f.name for f in dialog.fields}
     for field in dialog.fields:
-        if field.is_option:
+        if field.name.startswith("--"):
             assert (field.type == "checkbox") == (not options[field.name].metavar), field.name
         else:
             assert (arguments[field.name].nargs == -1) == (field.type == "words"), field.name
+        assert field.type == "secret" or field.name in dialog.offered.parameters
     assert dialog.previews == ("--dry-run" in options)
     assert dialog.repeatable == ("--id" in options)
 
@@ -51,16 +52,21 @@ def make_dialog(*fields: Field) -> Dialog:
 
 
 def test_a_command_line_contains_only_the_given_values():
-    dialog = make_dialog(Field("K", required=True), Field("--priority"), Field("--x", type="checkbox"))
+    dialog = make_dialog(Field("K", required=True), Field("--priority"))
     assert dialog.filled({"K": "1"}, submitted=True).line == "clusterctl link add 1"
-    assert dialog.filled({"K": "1", "--priority": "5", "--x": "yes"}, submitted=True).words() == (
-        ["link", "add", "1", "--priority", "5", "--x"]
+    assert dialog.filled({"K": "1", "--priority": "5"}, submitted=True).line == "clusterctl link add 1 --priority 5"
+
+
+def test_the_arguments_are_in_the_order_of_the_command_and_not_of_the_form():
+    dialog = make_dialog(Field("NODE=ADDR", type="words"), Field("K")).filled(
+        {"K": "1", "NODE=ADDR": "n1=a n2=b"}, True
     )
+    assert dialog.line == "clusterctl link add 1 n1=a n2=b"
 
 
 def test_a_value_is_never_read_as_an_option():
     dialog = make_dialog(Field("K"), Field("--network")).filled({"K": "--socket=/x", "--network": "-y"}, submitted=True)
-    assert dialog.words() == ["link", "add", "--network=-y", "--", "--socket=/x"]
+    assert dialog.line == "clusterctl link add --network=-y -- --socket=/x"
 
 
 def test_a_secret_is_not_part_of_the_command_line():
@@ -94,7 +100,9 @@ def test_no_process_starts_for_the_preview_of_a_viewer(node: ServedNode):
 @pytest.mark.parametrize("button", [{}, {"run": "yes"}])
 def test_a_value_that_no_command_line_can_contain_is_refused(node: ServedNode, button: dict[str, str]):
     values = {"NODE": "n2", "NEW": "a\0b", **button}
-    assert Browser(node.path).post("/change/rename-node", data=values).status_code == 400
+    browser = Browser(node.path)
+    assert "NUL characters" in browser.post("/change/rename-node", data=values).text
+    assert browser.get("/api/v1/tasks").json() == {"tasks": []}
 
 
 def test_viewers_cannot_run_a_command(node: ServedNode):
@@ -109,8 +117,9 @@ def test_viewers_cannot_run_a_command(node: ServedNode):
 def test_the_output_belongs_to_the_user_who_ran_the_command(node: ServedNode):
     browser = Browser(node.path)
     address = browser.post("/change/remove-node", data={"NODE": "n2", "run": "yes"}).headers["location"]
-    assert browser.get(address).status_code == 200
-    assert Browser(node.path, user="anna").get(address).status_code == 404
+    assert 'class="output"' in browser.get(address).text
+    seen_by_viewer = Browser(node.path, user="anna").get(address).text
+    assert "clusterctl node remove n2" in seen_by_viewer and 'class="output"' not in seen_by_viewer
 
 
 @pytest.mark.slow

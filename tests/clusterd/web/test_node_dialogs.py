@@ -53,6 +53,6 @@ def test_a_new_address_is_chosen_from_those_of_the_node(node: ServedNode):
 
 @pytest.mark.slow
 def test_the_maintenance_button_of_a_node_concerns_only_that_node(node: ServedNode):
-    browser, address = Browser(node.path), "/change/maintain-node?NODE=n3"
+    browser, address = Browser(node.path), "/change/node-maintenance?NODE=n3"
     assert f'href="{address}">Enter maintenance<' in browser.get("/nodes/n3").text
     assert "clusterctl node maintenance n3 on" in browser.get(address).text

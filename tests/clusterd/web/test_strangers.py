@@ -13,11 +13,9 @@ from starlette.types import ASGIApp
 from clusterd.client import AsyncClient
 from clusterd.web.app import MAX_HEAD, make_app
 from clusterd.web.callers import COOKIE
-from clusterd.web.changes import Changes
 from clusterd.web.requests import MAX_BODY
-from clusterd.web.routes import all_routes
 from tests.clusterd.conftest import ServedNode
-from tests.clusterd.web.browser import FakeUsers
+from tests.clusterd.web.browser import FakeUsers, make_routes
 
 PIECE = 4096
 MAX_ANSWER = 100_000
@@ -87,7 +85,7 @@ async def test_every_route_costs_little(serve: Callable[..., ServedNode], cookie
     if not is_running:
         node.stop()
     async with AsyncClient(node.path) as service:
-        routes = all_routes(node.path, service, Changes(service), lambda _: None)
+        routes = make_routes(service)
         app = make_app(routes, lambda _: False)
         for target, *content in (
             one for route in routes if isinstance(route, Route) for one in hostile_requests(route)

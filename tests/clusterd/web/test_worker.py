@@ -1,18 +1,15 @@
-"""The worker checks a dialog's values, calls its workflow, and reports in JSON lines."""
+"""The worker checks a dialog's values, runs its command, and reports in JSON lines."""
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
-from clusterd.web import dialogs
 from clusterd.web.commands import Command
 from clusterd.web.worker.job import Job
 from clusterd.web.worker.messages import Line, Order
-from clusterd.web.worker.workflows import WORKFLOWS, run_workflow
+from clusterd.web.worker.workflows import run_workflow
 from tests.clusterd.conftest import ServedNode
 
 Run = Callable[[Order], Command]
@@ -22,6 +19,7 @@ Run = Callable[[Order], Command]
 def run(node: ServedNode, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Run:
     """Return a function that runs an order in this process, and returns what the page receives."""
     monkeypatch.setenv("CLUSTERD_SOCKET", node.path)
+    monkeypatch.setattr("sys.stdin", None)  # the worker replaces it
 
     def run_order(order: Order) -> Command:
         command, job = Command("anna", "", {}), Job(order)
@@ -34,10 +32,9 @@ def run(node: ServedNode, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Captur
     return run_order
 
 
-def test_every_dialog_has_a_workflow():
-    source = "".join(file.read_text() for file in Path(dialogs.__file__).parent.glob("*.py"))
-    commands = set(re.findall(r'(?:command=|_remove\()"([^"]+)"', source))
-    assert len(commands) > 20 and commands <= WORKFLOWS.keys()
+@pytest.mark.parametrize("words", ["shutdown", "recover", "node sleep", "storage allow", "fs cat", "guest"])
+def test_a_command_that_is_not_offered_does_not_run(run: Run, words: str):
+    assert run(Order(words)).error["code"] == "NOT_FOUND"
 
 
 @pytest.mark.parametrize(
@@ -63,6 +60,9 @@ def test_a_preview_describes_the_change(run: Run, order: Order, text: str):
     [
         Order("link remove", {"K": "8"}),
         Order("link remove"),
+        Order("updatecerts", {"--ssh": "yes"}),
+        Order("arbiter setup", {"ADDR": "a", "--certificate": "/etc/shadow"}),
+        Order("user add", {"NAME": "bernd", "--password-file": "/etc/hostname"}),
         Order("guest create", {"--memory": "1"}),
         Order("guest create", {"--disk": "local"}),
         Order("guest migrate", {"ID": "100", "NODE": "n2", "--max-pause": "nan"}),

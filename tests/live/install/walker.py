@@ -19,9 +19,11 @@ import httpx2
 
 from clusterd.control.codes import DEFAULT_SOCKET
 from clusterd.control.requests import OPERATIONS
+from clusterd.web.offered.table import api_commands
 from tests.clusterd.server.connections.test_server import Raw
 from tests.clusterd.test_rights import attempts, call_api
-from tests.harness.rights import MOUNT, PATHS, SOCKET, is_allowed
+from tests.clusterd.web.api.test_commands import try_command
+from tests.harness.rights import COMMANDS, MOUNT, PATHS, SOCKET, is_allowed
 from tests.mounted.test_rights import CALLS
 
 Result = tuple[str, bool, bool]
@@ -55,6 +57,11 @@ def walk_http(role: str, token: str) -> Iterator[Result]:
         for name, arguments, allowed in list_attempts(role):
             if OPERATIONS[name].http and not (allowed and OPERATIONS[name].stream):
                 yield f"{name} {arguments}", allowed, call_api(cast(Any, program), name, arguments) not in (401, 403)
+        for words, right in COMMANDS.items():
+            allowed = role != "stranger" and is_allowed(role, right)
+            status = try_command(cast(Any, program), words)
+            assert status in (400, 401, 403), (words, status)
+            yield words, allowed, status == 400
 
 
 def walk_mount(role: str, _: str) -> Iterator[Result]:
@@ -78,6 +85,7 @@ DOORS = {"socket": walk_socket, "http": walk_http, "mount": walk_mount}
 
 def main(role: str, user: str, *doors: str) -> None:
     token, account = sys.stdin.read().strip(), pwd.getpwnam(user)
+    api_commands()  # imports their modules
     "".encode("idna")  # loads the codec while Python's own files are still readable
     os.initgroups(user, account.pw_gid)
     os.setgid(account.pw_gid)
