@@ -100,6 +100,7 @@ class Command:
     progress: what it is doing now, or "".
     status:   the exit status, or None until the command has ended.
 
+    browser_key:              a secret that lets the browser that started the task see it without a valid session.
     reported, reported_lines: what the daemon knows about this task (task_reports.py).
     """
 
@@ -122,8 +123,10 @@ class Command:
     result: dict[str, Any] | None = field(default=None, repr=False)
     error: dict[str, Any] | None = None
     status: int | None = None
+    browser_key: str = field(default_factory=secrets.token_urlsafe, repr=False)
     reported: dict[str, Any] | None = field(default=None, repr=False)
     reported_lines: int = 0
+    reported_at: float = 0.0
     _size: int = 0
 
     @property
@@ -210,15 +213,12 @@ class Commands:
         command = self._kept.get(ident)
         return command if command is not None and command.user == caller.account else None
 
-    def find_last(self, ident: str, ticket: str) -> Command | None:
-        """Return a recent command, or None unless it was started in the login session that `ticket` belongs to.
-
-        An expired ticket is accepted too.
-        """
+    def find_last(self, ident: str, key: str) -> Command | None:
+        """Return a recent task, or None unless `key` is its `browser_key`."""
         command = self._kept.get(ident)
-        if command is None or command.session != _session_of(ticket) or time.time() > command.created + LAST_SHOWN:
+        if command is None or time.time() > command.created + LAST_SHOWN:
             return None
-        return command if command.about else None
+        return command if secrets.compare_digest(key.encode(errors="replace"), command.browser_key.encode()) else None
 
     async def start(
         self,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 # The daemon accepts requests of 64 KiB from the web service, and a character can need four bytes.
 _MAX_BATCH = 8000  # characters
 _MAX_TEXT = 1000  # characters
+_REPEAT_INTERVAL = 5.0  # seconds; the daemon gives up on a task that is not reported for six times as long
 _INTERVAL = 2.0  # seconds between two checks whether the daemon has restarted
 
 
@@ -74,9 +76,11 @@ class TaskReports:
             task.reported_lines += len(lines)
 
         state = _describe(task)
-        if state != task.reported:
+        is_due = state["state"] in ACTIVE and time.monotonic() > task.reported_at + _REPEAT_INTERVAL
+        if state != task.reported or is_due:
             await self._service.report_task(state)
             task.reported = state
+            task.reported_at = time.monotonic()
 
 
 def _describe(task: Command) -> dict[str, Any]:

@@ -9,15 +9,15 @@ from typing import Any
 
 from typing_extensions import TypedDict
 
-from clusterd.client import ConfigRefused, NotFound, UsageError
+from clusterd.client import NotFound, UsageError
 from clusterd.paths import STORAGES
 from clusterd.text import format_size, join_names
 from guests.admin.passwords import hash_password, require_updated_nodes
 from guests.admin.session import Session
 from guests.cluster import tree
-from guests.config.devices import DISK_KEY, NIC_KEY, VOLUME_KEY
-from guests.config.editing import edit_text, volume_of
-from guests.config.machine import parse_machine
+from guests.config.completion import check_setting
+from guests.config.devices import DISK_KEY
+from guests.config.editing import volume_of
 from guests.config.storage import Storages
 from guests.qemu.image_import import examine_image, find_paths, write_image
 
@@ -25,7 +25,6 @@ Settings = Mapping[str, str | None]
 """Key -> its new value, or None to remove it. See `change` in guests/service/lifecycle/settings.py."""
 _FILE_SOURCE = re.compile(r"(?:^|,)import-from=(?![A-Za-z][\w.-]*:)([^,]+)")
 """Finds the path in an `import-from` that names a file, and not a volume."""
-_CHECKED_BY_NODE = re.compile(rf"{VOLUME_KEY.pattern}|{NIC_KEY.pattern}|cdrom|unused\d*|vcpus")
 
 
 class Reconfigured(TypedDict):
@@ -84,7 +83,7 @@ async def send_settings(
     paths = _find_imported_files(settings)
     if paths:
         if not reads_files:
-            refuse_files(settings, "import-from")
+            _refuse_files(settings, "import-from")
         node = await tree.require_node(session.cluster, guest.node)
         if not node["local"]:
             raise UsageError("a file can only be imported on the VM's node", f"run this command on {guest.node}")
@@ -109,26 +108,25 @@ async def send_settings(
         )
 
 
-def refuse_files(settings: Settings, parameter: str) -> None:
+def _refuse_files(settings: Settings, parameter: str) -> None:
     """Raise UsageError if a setting imports a file of this host. parameter: the name for the error."""
     if _find_imported_files(settings):
         hint = "put the image into a storage's folder `import`, and name it as in local:import/debian.qcow2"
         raise UsageError(f"{parameter}: only a volume can be imported here, not a file", hint, parameter=parameter)
 
 
-def check_alone(settings: Settings, parameter: str) -> None:
-    """Raise UsageError for a setting that no VM can have. parameter: the name for the error.
+def check_request(settings: Mapping[str, str], parameter: str) -> None:
+    """Raise UsageError for a setting that no request from the network can give any VM.
 
-    The guest's node checks the others, because it first completes them, or needs the rest of the file.
+    parameter: the name for the error.
     """
-    independent = {key: value for key, value in settings.items() if not _CHECKED_BY_NODE.fullmatch(key)}
-    try:
-        parse_machine(0, edit_text("", independent), doing="change")
-    except ConfigRefused as error:
-        reason = error.message.partition(": ")[2]  # without the VM's ID
-        raise UsageError(f"{parameter}: {reason}", error.hint, parameter=parameter) from None
-    except ValueError as error:
-        raise UsageError(f"{parameter}: {error}", parameter=parameter) from None
+    _refuse_files(settings, parameter)
+    for key, value in settings.items():
+        try:
+            check_setting("ide2" if key == "cdrom" else key, value)
+        except ValueError as error:
+            reason = str(error).removeprefix(f"{parameter}: ")
+            raise UsageError(f"{parameter}: {reason[:300]}", "nothing was changed", parameter=parameter) from None
 
 
 def _normalize(settings: Settings) -> Settings:

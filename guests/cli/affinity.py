@@ -34,7 +34,15 @@ def _check_flags(values: Values) -> None:
         raise UsageError("--together, --apart and --remove cannot be combined", parameter=given[-1])
 
 
-@offered(Rules, check=_check_flags)
+def _check_request(values: Values) -> None:
+    _check_flags(values)
+    is_change = any(values[name] for name in ("nodes", "sites", "together", "apart", "remove"))
+    least = 2 if values["together"] or values["apart"] else 1
+    if is_change and len(set(values["guests"])) < least:
+        raise UsageError(f"guests: name at least {least}", parameter="guests")
+
+
+@offered(Rules, check=_check_request)
 @command
 @argument("guests", "the guests' IDs", number(1, (1 << 32) - 1), metavar="ID", nargs=-1, required=False)
 @click.option("--nodes", metavar="A,B", type=_LIST, help="allow only these nodes")

@@ -27,7 +27,7 @@ from guests.admin.create import (
 )
 from guests.admin.renaming import Renumbered, renumber_guest
 from guests.admin.session import Session
-from guests.admin.settings import refuse_files
+from guests.admin.settings import check_request
 from guests.admin.summaries import describe_start
 from guests.cli.runner import ask_user, guest_id, print_result, start_command, with_session
 from guests.cluster.tree import Guest
@@ -35,12 +35,24 @@ from guests.cluster.tree import Guest
 new_id = argument("new", "its ID; default: the next free one", number(LEAST_ID, MAX_ID), required=False)
 
 
-def _check_image(values: Values) -> None:
+def _check_name(values: Values) -> None:
+    if values["name"]:
+        check_request({"name": values["name"]}, "name")
+
+
+def _check_hardware(values: Values) -> None:
+    _check_name(values)
     if values["image"]:
-        refuse_files({"disk": f"import-from={values['image']}"}, "import")
+        check_request({"scsi0": f"local:0,import-from={values['image']}"}, "import")
+    if values["cdrom"]:
+        check_request({"ide2": f"{values['cdrom']},media=cdrom"}, "cdrom")
+    disks = {f"scsi{index}": f"{storage}:1" for index, (storage, _) in enumerate(values["disks"])}
+    check_request(disks, "disk")
+    interfaces = {f"net{index}": f"virtio,bridge={bridge}" for index, bridge in enumerate(values["bridges"])}
+    check_request(interfaces, "net")
 
 
-@offered(Created, is_long=True, without=("--demo",), check=_check_image)
+@offered(Created, is_long=True, without=("--demo",), check=_check_hardware)
 @command
 @argument("vmid", "its ID; default: the next free one", number(LEAST_ID, MAX_ID), metavar="ID", required=False)
 @click.option("--name", metavar="NAME", help="the VM's name, in the form of a host name")
@@ -73,7 +85,7 @@ async def create(ui: Terminal, session: Session, vmid: int | None, on: str | Non
     print_result(ui, result, describe_start(start_command(ui, result["id"])))
 
 
-@offered(Created, is_long=True)
+@offered(Created, is_long=True, check=_check_name)
 @command
 @guest_id
 @new_id

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from urllib.parse import quote
 
@@ -18,6 +19,7 @@ from guests.admin import passwords, settings
 from guests.admin.session import Session
 from guests.cli.runner import ask_user, guest_id, print_result, with_session
 from guests.config import password
+from guests.config.devices import VOLUME_KEY
 from guests.config.editing import UNUSED_KEY, parse_size
 
 _MAX_KEYS = 64 << 10  # bytes
@@ -68,13 +70,17 @@ def _read_key_file(name: str) -> str:
 def _check_request(values: Values) -> None:
     if not values["keys"] and not values["delete"]:
         raise UsageError("keys: name at least one setting", parameter="keys")
-    given = read_pairs(values["keys"], is_remote=True)
-    settings.refuse_files(given, "keys")
-    settings.check_alone(given, "keys")
+    settings.check_request(read_pairs(values["keys"], is_remote=True), "keys")
+    if not all(re.fullmatch(r"[\w-]{1,40}", key) for key in values["delete"]):
+        raise UsageError("delete: expected the name of a key, such as net1", parameter="delete")
 
 
 def _check_import(values: Values) -> None:
-    settings.refuse_files({"disk": f"{values['storage']}:0,import-from={values['image']}"}, "image")
+    settings.check_request({"unused": f"{values['storage']}:0,import-from=local:import/a"}, "storage")
+    if not (VOLUME_KEY.fullmatch(values["key"]) or values["key"].startswith("unused")):
+        raise UsageError("as: expected the key of a disk, such as scsi1", parameter="as")
+    settings.check_request({values["key"]: "local:0,import-from=local:import/a"}, "as")
+    settings.check_request({values["key"]: f"local:0,import-from={values['image']}"}, "image")
 
 
 _PAIR = Value(_parse_pair, mask=_mask_pair, is_pair=True)

@@ -4,13 +4,14 @@ Each node publishes a summary of its tasks as one status value, so this works wi
 the task's node. All of it is in memory only.
 
 A task never stays "running" when nothing watches it. Its outcome is unknown as soon as its web service has
-disconnected, or its node is offline or has forgotten it.
+disconnected or fallen silent, or its node is offline or has forgotten it.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -37,6 +38,8 @@ MAX_LOG = 128 << 10
 MAX_LOGS = 2 << 20
 """Characters of all logs and results, beyond which the oldest tasks that have ended are forgotten."""
 _LINE_OVERHEAD = 32  # characters, so that empty lines count too
+MAX_SILENCE = 30.0
+"""Seconds without a report after which a task counts as lost. The web service repeats its reports more often."""
 _CHECK_INTERVAL = 0.5  # seconds after which a lost web service or node is noticed
 _PROPAGATION = 1.0  # seconds within which a new task is known on all nodes
 _ADVICE = "check the effect of its command before you repeat it"
@@ -62,6 +65,7 @@ class _LocalTask:
 
     summary: _Summary
     reporter: Client | None = None
+    reported_at: float = 0.0  # on the monotonic clock
     progress: str | None = None
     result: str = ""
     log: list[LogLine] = field(default_factory=list)
@@ -112,6 +116,7 @@ class TaskTable:
         task = self._own.setdefault(report.id, _LocalTask(summary))
         task.summary = summary
         task.reporter = reporter if is_active else None
+        task.reported_at = time.monotonic()
         task.progress = clean(report.progress) if report.progress and is_active else None
         task.result = report.result
         _extend_log(task, report.first_line, report.lines)
@@ -129,10 +134,15 @@ class TaskTable:
             asyncio.get_running_loop().call_later(_CHECK_INTERVAL, self._watch_reporters)
 
     def _abandon_lost(self) -> None:
-        """Give the tasks whose web service has disconnected an unknown outcome."""
-        lost = [task for task in self._own.values() if task.reporter and not task.reporter.connected]
+        """Give the tasks whose web service has disconnected, or hangs, an unknown outcome."""
+        silent_since = time.monotonic() - MAX_SILENCE
+        lost = [
+            task
+            for task in self._own.values()
+            if task.reporter and (not task.reporter.connected or task.reported_at < silent_since)
+        ]
         for task in lost:
-            error = _unknown_outcome("the web service stopped before the task had ended")
+            error = _unknown_outcome("the web service stopped, or stopped responding, before the task had ended")
             task.summary = task.summary._replace(state="unknown", error=error)
             task.reporter = None
             task.progress = None

@@ -112,9 +112,10 @@ class Dialog:
             default = "" if submitted and field.type == "checkbox" else field.value
             value = form.get(field.name, default).strip()
             choosable = {choice.value for choice in field.choices if not choice.problem}
+            is_preset_confirmation = field.name == CONFIRM and not (submitted and value == "yes")  # as by a link
             if field.type == "hidden" and len(field.choices) == 1:
                 value = field.choices[0].value  # browsers would change line breaks in it
-            elif field.choices and value not in choosable:
+            elif is_preset_confirmation or (field.choices and value not in choosable):
                 value = ""
             fields.append(replace(field, value=value))
         return replace(self, fields=tuple(fields), promised=submitted and "promised" in form)

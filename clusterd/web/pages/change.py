@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from starlette.requests import Request
-from starlette.responses import RedirectResponse, Response
+from starlette.responses import Response
 
 from clusterd.cli.terminal import Terminal
 from clusterd.client import AsyncClient, ClientError, NotFound, UsageError
@@ -18,6 +18,7 @@ from clusterd.web.dialogs.plain import find_plain_dialog
 from clusterd.web.measurements import Measurements, NetworkQuality, Targets
 from clusterd.web.offered.command_line import parse_values
 from clusterd.web.pages.outcome import hide_last
+from clusterd.web.pages.tasks import redirect_to
 from clusterd.web.render import render
 from clusterd.web.requests import read_form, while_connected
 
@@ -82,7 +83,7 @@ class ChangePages:
             task = await self._commands.start(
                 caller, order, dialog.line, about=about, is_long=is_long, guest=dialog.guest
             )
-            response = RedirectResponse(f"/tasks/{task.id}", 303)
+            response = redirect_to(task)
             hide_last(response, status)
             return response
         # An open page refreshes its other parts with GET requests, which do not contain what the user has typed.

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import uuid
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -16,12 +15,13 @@ from guests.cluster.failover_nodes import find_cached_disks
 from guests.cluster.overview import read_reports
 from guests.cluster.reports import GuestState
 from guests.config import editing, password
-from guests.config.devices import EFI_DISK, NIC_KEY, TPM_DISK, VOLUME_KEY, Disk, parse_disk
+from guests.config.completion import STATE_DISKS, Target, asks_for_volume, complete_value
+from guests.config.devices import EFI_DISK, VOLUME_KEY, Disk, parse_disk
 from guests.config.editing import UNUSED_KEY, volume_of
 from guests.config.guest_file import is_set, read_keys
 from guests.config.machine import Firmware, Machine, parse_machine
 from guests.config.storage import Volume
-from guests.config.syntax import parse_flag, require_match, split_properties
+from guests.config.syntax import split_properties
 from guests.qemu import image_import, media
 from guests.qemu.instance import Instance
 from guests.service.activity import Answer, Caller
@@ -31,10 +31,6 @@ from guests.service.storage import volume_transaction
 from guests.service.storage.linked_clones import require_no_clones
 from guests.service.storage.volume_transaction import VolumeTransaction
 
-_NEW_VOLUME = re.compile(r"([A-Za-z][\w.-]*):([\d.]+[KMGT]?)", re.ASCII)
-"""Matches a request for a new volume, such as `local:32G`."""
-_STATE_DISKS = {EFI_DISK: {"efitype": "4m"}, TPM_DISK: {"version": "v2.0"}}
-"""The keys of the disks for the EFI variables and the TPM's state, with the default properties of new volumes."""
 _TPM_SIZE = 4 << 20  # bytes
 _MIB = 1 << 20  # bytes
 _FIRST_PLACEHOLDER = 1000  # the disk number in the name of the first volume that does not exist yet
@@ -116,7 +112,7 @@ async def apply_settings(
     old_keys = read_keys(text)
     changes = _complete_settings(transaction, settings, old_keys)
     file_sizes = {_resolve_key(key, old_keys): size for key, size in files.items()}
-    to_create = {key: value for key, value in changes.items() if value and _asks_for_volume(key, value)}
+    to_create = {key: value for key, value in changes.items() if value and asks_for_volume(key, value)}
 
     # Check everything before any volume is created. Until then, the new volumes have placeholder names.
     for number, (key, value) in enumerate(to_create.items(), _FIRST_PLACEHOLDER):
@@ -151,19 +147,22 @@ def _resolve_key(key: str, old_keys: Mapping[str, str]) -> str:
     return editing.free_unused_key(old_keys) if key == "unused" else key
 
 
-def _asks_for_volume(key: str, value: str) -> bool:
-    names_volume = VOLUME_KEY.fullmatch(key) or UNUSED_KEY.fullmatch(key)
-    return bool(names_volume and _NEW_VOLUME.fullmatch(volume_of(value)))
-
-
 def _complete_settings(
     transaction: VolumeTransaction, settings: Settings, old_keys: Mapping[str, str]
 ) -> dict[str, str | None]:
     """Return the settings with their real keys and complete values. Raises UsageError."""
+    storages = transaction.storages
+    target = Target(
+        vmid=transaction.guest.vmid,
+        old_keys=old_keys,
+        mac_prefix=transaction.mac_prefix,
+        is_directory=lambda name: storages.find(name).kind == "dir",
+    )
+
     changes: dict[str, str | None] = {}
     for key, value in settings.items():
         try:
-            completed = _complete_value(transaction, key, value, old_keys) if value else value
+            completed = complete_value(target, key, value) if value else value
         except ValueError as error:
             raise UsageError(f"{key[:40]}: {error}", "see `clusterctl guest set --help`") from None
         changes[_resolve_key(key, old_keys)] = completed
@@ -173,51 +172,6 @@ def _complete_settings(
         changes[password.KEY] = None
         changes[password.ID_KEY] = None
     return changes
-
-
-def _complete_value(transaction: VolumeTransaction, key: str, value: str, old_keys: Mapping[str, str]) -> str:
-    """Add what a user may omit from a value. Raises ValueError."""
-    if key == "lock":
-        raise ValueError("a lock can only be set by the program that works on the VM")
-    if key == password.ID_KEY:
-        raise ValueError(f"this key is set automatically; set {password.KEY} instead")
-    if key in ("onboot", "protection", "template"):
-        parse_flag(value)  # in a file, an invalid value would silently count as off
-
-    if NIC_KEY.fullmatch(key) and not editing.address_of(value):
-        old_address = editing.address_of(old_keys.get(key, ""))
-        address = old_address or editing.new_address(transaction.mac_prefix)
-        return editing.with_address(value, address)
-    if key == "vmgenid" and value == "1":
-        return str(uuid.uuid4())
-    if VOLUME_KEY.fullmatch(key) or key.startswith("unused"):
-        return _complete_disk(transaction, key, value)
-    return value
-
-
-def _complete_disk(transaction: VolumeTransaction, key: str, value: str) -> str:
-    """Add what a user may omit from the value of a disk or a CD/DVD drive. Raises ValueError."""
-    properties = split_properties(value, "file")
-    storage, _, name = volume_of(value).partition(":")
-
-    if name == "cloudinit":
-        is_directory = transaction.storages.find(storage).kind == "dir"
-        seed = editing.seed_volume(storage, is_directory, transaction.guest.vmid)
-        return f"{seed},media=cdrom"
-
-    if _NEW_VOLUME.fullmatch(volume_of(value)):
-        require_match("raw|qcow2", properties.get("format", "raw"))
-        size = editing.parse_size(name)
-        if not size and key not in _STATE_DISKS and "import-from" not in properties:
-            raise ValueError("a new disk needs a size, or import-from")
-        defaults = _STATE_DISKS.get(key, {})
-        missing = [f"{option}={default}" for option, default in defaults.items() if option not in properties]
-        return ",".join([value, *missing])
-
-    looks_like_cdrom = value == "none" or name.endswith(".iso")
-    if looks_like_cdrom and "media" not in properties:
-        return f"{value},media=cdrom"
-    return value
 
 
 def _parse(vmid: int, text: str, changes: Settings, doing: str) -> Machine:
@@ -344,7 +298,7 @@ async def _create_volume(transaction: VolumeTransaction, key: str, value: str, f
         # The EFI variables and the TPM's state have a fixed size and format, whatever the user has asked for.
         state_disk = None
         image_format = properties.get("format", "qcow2")
-        if key in _STATE_DISKS:
+        if key in STATE_DISKS:
             state_disk = parse_disk(key, editing.with_volume(value, "new:volume"))
             size = state_disk.window or _TPM_SIZE
             image_format = "raw"

@@ -115,13 +115,13 @@ async def test_a_command_that_does_not_end_cannot_prevent_a_logout(monkeypatch: 
     commands.running_in(ANNA.credential)[0].cancel()
 
 
-async def test_without_a_session_only_its_own_recent_commands_are_shown():
+async def test_without_a_session_only_a_recent_task_is_shown_and_only_with_its_key():
     commands, ticket = Endless(), f"anna:1a:{ONE}:signed"
-    command = await commands.start(Caller("anna", ticket, ""), ORDER, "", about={"back": "/"})
-    assert commands.find_last(command.id, f"anna:2a:{ONE}:renewed") is command
-    assert [commands.find_last(command.id, other) for other in ("", ANNA.credential)] == [None, None]
+    command = await commands.start(Caller("anna", ticket, ""), ORDER, "")
+    assert commands.find_last(command.id, command.browser_key) is command
+    assert [commands.find_last(command.id, other) for other in ("", ticket, ONE, "\ud800")] == [None] * 4
     command.created -= web_commands.LAST_SHOWN + 1
-    assert commands.find_last(command.id, ticket) is None
+    assert commands.find_last(command.id, command.browser_key) is None
     commands.running_in(ticket)[0].cancel()
 
 

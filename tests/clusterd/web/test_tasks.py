@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from clusterd.client import AsyncClient, LimitExceeded
+from clusterd.server.handlers import tasks
 from clusterd.web import commands as web_commands
+from clusterd.web import task_reports
 from clusterd.web.commands import MAX_LONG, MAX_QUEUED_LONG, MAX_TASKS, Caller, Commands
 from clusterd.web.worker.messages import Order
 from tests.clusterd.conftest import ServedNode
@@ -76,6 +78,21 @@ async def test_only_a_long_task_has_no_time_limit(service: AsyncClient, monkeypa
     started = [await commands.start(ADMIN, ORDER, "", is_long=is_long) for is_long in (True, False)]
     await finish(commands)
     assert [task.state for task in started] == ["succeeded", "unknown"]
+
+
+async def test_a_quiet_task_is_reported_again_and_again(service: AsyncClient, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(task_reports, "_REPEAT_INTERVAL", -1.0)
+    monkeypatch.setattr(web_commands, "LAST_SECONDS", 0.0)
+    use_worker(monkeypatch, "exec sleep 60")
+    commands = Commands(service, ignore)
+    started = await commands.start(ADMIN, ORDER, "")
+    await commands.reports.flush()
+    with monkeypatch.context() as silent:
+        silent.setattr(tasks, "MAX_SILENCE", -1.0)
+        assert (await service.task(started.id))["state"] == "unknown"
+    await commands.reports.flush()
+    assert (await service.task(started.id))["state"] == "running"
+    await commands.close()
 
 
 async def test_a_killed_worker_has_an_unknown_outcome(service: AsyncClient, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -96,6 +96,16 @@ async def test_the_task_of_a_lost_web_service_has_an_unknown_outcome(two: TwoNod
     await wait_until_async(lambda: read_states() == ["unknown", "succeeded"])  # although nobody asks n1
 
 
+async def test_a_web_service_that_hangs_leaves_an_unknown_outcome_until_it_reports_again(
+    two: TwoNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    two.report("running")
+    monkeypatch.setattr(tasks, "MAX_SILENCE", -1.0)
+    assert (await two.n1.get(ID, 0, ROOT))["state"] == "unknown"
+    two.report("succeeded")
+    assert (await two.n2.get(ID, 0, ROOT))["state"] == "succeeded"
+
+
 async def test_the_task_of_a_lost_node_has_an_unknown_outcome(two: TwoNodes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tasks, "_PROPAGATION", 0.0)
     two.report("running")

@@ -12,6 +12,7 @@ from clusterd.cli.terminal import Terminal
 from clusterd.client import Client
 from clusterd.web.api.commands import method_of, path_of
 from clusterd.web.api.openapi import describe
+from clusterd.web.callers import COOKIE
 from clusterd.web.commands import Command, Commands
 from clusterd.web.offered.command_line import parse_values
 from clusterd.web.offered.json_values import from_json
@@ -20,7 +21,7 @@ from clusterd.web.worker.messages import Order
 from guests.config.guest_file import guest_path
 from tests.clusterd.conftest import ServedNode
 from tests.clusterd.web.api.conftest import Program
-from tests.clusterd.web.browser import Browser
+from tests.clusterd.web.browser import Browser, FakeUsers
 from tests.harness.rights import COMMANDS, is_allowed
 
 PARAMETERS = Path(__file__).with_name("parameters.txt")
@@ -143,6 +144,17 @@ def test_a_change_becomes_a_task_whose_log_viewers_cannot_read(
         ("guest set", {"vmid": 100, "keys": {"name=a": "b"}}, "keys"),
         ("guest set", {"vmid": 100, "keys": {"args": "-drive file=/etc/shadow"}}, "keys"),
         ("guest set", {"vmid": 100, "keys": {"name": "a\nargs: b"}}, "keys"),
+        ("guest set", {"vmid": 100, "keys": {"onboot": "maybe"}}, "keys"),
+        ("guest set", {"vmid": 100, "keys": {"net0": "garbage"}}, "keys"),
+        ("guest set", {"vmid": 100, "keys": {"scsi3": "garbage"}}, "keys"),
+        ("guest set", {"vmid": 100, "keys": {"unused0": ""}}, "keys"),
+        ("guest set", {"vmid": 100, "delete": ["cipassword=copper-kettle"]}, "delete"),
+        ("guest create", {"name": "a b!"}, "name"),
+        ("guest create", {"net": ["x y,,"]}, "net"),
+        ("guest create", {"cdrom": "/etc/passwd"}, "cdrom"),
+        ("guest clone", {"vmid": 100, "name": "a b!"}, "name"),
+        ("guest import", {"vmid": 100, "image": "local:import/a", "storage": "local", "as": "name"}, "as"),
+        ("guest rule", {"guests": [100], "together": True}, "guests"),
         ("node maintenance", {"node": "n2", "state": "maybe"}, "state"),
         # files of the host
         ("guest create", {"demo": True}, "demo"),
@@ -178,7 +190,14 @@ def test_a_wrong_parameter_is_named_and_starts_nothing(
         ("guest set", {"vmid": 100, "delete": ["onboot"]}),
         ("guest set", {"vmid": 100, "keys": {"sshkeys": "ssh-ed25519 AAAAC3 anna", "net0": "virtio,bridge=vmbr0"}}),
         ("guest set", {"vmid": 100, "keys": {"scsi0": "local:0,import-from=local:import/a.qcow2", "vmgenid": 1}}),
-        ("guest create", {"import": "local:import/a.qcow2"}),
+        ("guest set", {"vmid": 100, "keys": {"efidisk0": "local:0", "tpmstate0": "local:1", "vcpus": 4}}),
+        ("guest set", {"vmid": 100, "keys": {"ide0": "local:cloudinit", "cdrom": "none", "unused": "local:1"}}),
+        ("guest set", {"vmid": 100, "keys": {"scsi1": "nas:100/vm-100-disk-1.qcow2,ssd=1", "description": ""}}),
+        ("guest import", {"vmid": 100, "image": "local:import/a.qcow2", "storage": "local"}),
+        ("guest import", {"vmid": 100, "image": "local:import/a.qcow2", "storage": "local", "as": "scsi1"}),
+        ("guest create", {"import": "local:import/a.qcow2", "disk": ["nas:32"], "net": ["vmbr0,tag=10"]}),
+        ("guest create", {"name": "web", "cdrom": "local:iso/debian.iso"}),
+        ("guest rule", {}),
     ],
 )
 def test_a_correct_request_is_accepted(admin: Program, words: str, fields: dict[str, Any]) -> None:
@@ -232,3 +251,24 @@ def test_a_plain_form_runs_its_command_and_keeps_a_password_to_itself(node: Serv
         Order("guest set", {"ID": "100", "KEY=VALUE": ["description=two words", "cipassword=copper-kettle"]})
     ]
     assert "copper" not in browser.get(answer.headers["location"]).text + browser.get("/tasks").text
+
+
+@pytest.mark.parametrize("value", ["false", ""])
+def test_a_form_is_confirmed_only_by_its_checkbox(node: ServedNode, orders: list[Order], value: str) -> None:
+    browser = Browser(node.path)
+    browser.post("/change/guest-set?ID=100", data={"--delete": "unused0", "--yes": value, "run": "yes"})
+    assert orders == [] and " checked" not in browser.get("/change/guest-set?ID=100&--yes=yes").text
+
+
+def test_a_forged_cookie_shows_no_task(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Viewers know a task's ID, and the names of the sessions that have ended."""
+    session = "1a-" + "a" * 16
+    browser = Browser(node.path, user="")
+    browser.cookies.set(COOKIE, f"admin:1a:{session}:signed")
+    address = browser.post("/change/ha-resume", data={"run": "yes"}).headers["location"]
+
+    monkeypatch.setattr(FakeUsers, "identify", lambda *_: None)  # as after a new cluster key
+    assert browser.get(address).status_code == 200
+    stranger = Browser(node.path, user="")
+    stranger.cookies.set(COOKIE, f"x:1:{session}:x")
+    assert stranger.get(address).status_code == 303
