@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from clusterd.client import AsyncClient, ClientError
+from clusterd.client import AsyncClient, ClientError, LimitExceeded, UsageError
 from clusterd.control.requests.tasks import MAX_REPORTED_LINES, MAX_RESULT
 from clusterd.control.responses.tasks import ACTIVE
 
@@ -63,7 +63,8 @@ class TaskReports:
                         task.reported_lines = 0
 
                 for task in list(self._list_tasks()):
-                    await self._report(task)
+                    with suppress(UsageError, LimitExceeded):  # only this task then has an unknown outcome
+                        await self._report(task)
 
     async def _report(self, task: Command) -> None:
         """Send the new lines of a task's log, and then its state. So a task that has ended has its whole log."""

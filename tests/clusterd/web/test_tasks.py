@@ -95,6 +95,20 @@ async def test_a_quiet_task_is_reported_again_and_again(service: AsyncClient, mo
     await commands.close()
 
 
+async def test_a_refused_report_does_not_hide_other_tasks(
+    service: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    use_worker(monkeypatch, """echo '{"result": {"size": 100000000000000000000}}'""")
+    commands = Commands(service, ignore)
+    await commands.start(ADMIN, ORDER, "")
+    await finish(commands)
+
+    use_worker(monkeypatch, """echo '{"result": {}}'""")
+    later = await commands.start(ADMIN, ORDER, "")
+    await finish(commands)
+    assert (await service.task(later.id))["state"] == "succeeded"
+
+
 async def test_a_killed_worker_has_an_unknown_outcome(service: AsyncClient, monkeypatch: pytest.MonkeyPatch) -> None:
     use_worker(monkeypatch, "kill -KILL $$")
     commands = Commands(service, ignore)
