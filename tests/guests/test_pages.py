@@ -67,7 +67,7 @@ def test_a_guest_is_created_with_the_proposed_number_and_destroyed(pages: Pages,
     page.get_by_label("Settings").fill("cores=3")
     assert accessibility_faults(page) == []
     run_dialog(page, "Run")
-    assert site.run("status", 4000)["config"]["cores"] == "3"
+    assert "cores: 3\n" in site.read("nodes/n3/qemu-server/4000.conf")
 
     page.get_by_role("link", name="Tasks").click()
     assert accessibility_faults(page) == []
