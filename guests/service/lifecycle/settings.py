@@ -237,11 +237,15 @@ def _require_attachable(vmid: int, machine: Machine, key: str, volume: Volume) -
 
 
 async def _check_unused_volumes(host: Host, vmid: int, old_keys: Mapping[str, str], changes: Settings) -> None:
-    """Raise Conflict if an existing `unusedN` is changed while the VM still uses its volume, or is on hold."""
+    """Raise Conflict if an `unusedN` is replaced, or is removed while the VM still uses its volume or is on hold."""
     instance = host.running(vmid)
-    for key in changes:
+    for key, value in changes.items():
         if not UNUSED_KEY.fullmatch(key) or key not in old_keys:
             continue
+        if value not in (None, old_keys[key]):
+            free_key = editing.free_unused_key(old_keys)
+            raise Conflict(f"{key} of VM {vmid} already holds the volume {old_keys[key]}", f"use {free_key} instead")
+
         name = old_keys[key].partition(":")[2]  # without its storage, which may have been renamed
         if instance and f":{name}" in instance.text:
             raise Conflict(f"{key}: the VM uses that volume until its next start", "shut it down first")

@@ -54,6 +54,17 @@ def test_no_volume_of_a_held_guest_is_destroyed(rack: Rack) -> None:
     assert rack.n1.path(SHARED).exists()
 
 
+@pytest.mark.parametrize("value", [SHARED, "shared:1"], ids=["an attached volume", "a new volume"])
+def test_an_unused_volume_is_not_replaced(rack: Rack, value: str) -> None:
+    unused = "shared:100/vm-100-disk-1.raw"
+    rack.add_guest(f"unused0: {unused}")
+    rack.n1.write(unused, "the only copy")
+    with pytest.raises(Conflict):
+        change(rack, unused0=value)
+    assert rack.n1.path(unused).exists()
+    assert rack.n1.run(rack.n1.host.require_own(100)).keys["unused0"] == unused
+
+
 def test_a_volume_in_use_is_not_destroyed_under_the_new_name_of_its_storage(rack: Rack) -> None:
     rack.add_guest()
     rack.n1.call(power.start)
